@@ -4,7 +4,7 @@
 #![no_main]
 
 use std::sync::Arc;
-use swarm_routing::{RequestHead, RouteTable, compile, normalize_host, normalize_path};
+use swarm_routing::{RequestHead, RouteTable, WorkMeter, compile, normalize_host, normalize_path};
 use swarm_types::{NetworkAttachmentConfig, ProxySpec, ServiceId, ServiceSpec};
 
 const GUARDED_LABELS: [(&str, &str); 5] = [
@@ -23,7 +23,8 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     assert_eq!(normalize_path(&path), path);
     let request = http::Request::get(format!("{path}?{}", uri.query().unwrap_or_default())).header("x-key", "value").body(());
     let (parts, ()) = request.expect("a normalized path is valid").into_parts();
-    let request = RequestHead { is_tls: false, host: &host, client: [192, 0, 2, 1].into(), parts: &parts };
+    let meter = &WorkMeter::new(usize::MAX);
+    let request = RequestHead { is_tls: false, host: &host, client: [192, 0, 2, 1].into(), parts: &parts, meter };
 
     let table = build_table(lines);
     let chosen = table.find(&request);

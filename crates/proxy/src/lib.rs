@@ -8,6 +8,7 @@
 //!
 //! Invariants:
 //! - The proxy repeats a request that a task may have received only if the request is idempotent and its whole body is available.
+//! - Work that grows with the labels of a stack passes `fairness`, so it waits only behind the work of that stack.
 //! - In a handover the old process accepts until the new one is ready, so a successor that fails changes nothing.
 
 mod access_log;
@@ -15,6 +16,7 @@ mod admission;
 mod body;
 mod client;
 mod exchange;
+mod fairness;
 mod handler;
 mod headers;
 mod metrics;

@@ -4,6 +4,9 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, ops::RangeBounds, time::Duration};
 use swarm_metrics::{Exposition, Histogram, LabelSet, duration_histogram};
 
+/// A task chooses the status, and each one is a series. A further status counts as the first of its class, such as 400.
+const STATUSES_MAX: usize = 24;
+
 pub(crate) struct RouteMetrics {
     pub route: String,
     pub service: String,
@@ -22,8 +25,10 @@ impl RouteMetrics {
     }
 
     pub(crate) fn record(&self, status: u16, duration: Duration) {
-        *self.requests_by_status.lock().entry(status).or_default() += 1;
         self.durations.observe(duration.as_secs_f64());
+        let mut counts = self.requests_by_status.lock();
+        let status = if counts.len() < STATUSES_MAX || counts.contains_key(&status) { status } else { status / 100 * 100 };
+        *counts.entry(status).or_default() += 1;
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::{
     access_log::AccessLog,
     admission::{ConnectionPermit, ConnectionTable, Limits},
+    fairness::StackShare,
     metrics::{self, RouteMetrics},
     routes::ServedRoutes,
     tls::Certificates,
@@ -49,6 +50,8 @@ pub(crate) struct Proxy {
     pub access_log: AccessLog,
     /// Counts the requests without a route.
     pub unrouted: RouteMetrics,
+    /// Serves the costly requests for hosts without a route.
+    pub unrouted_share: Arc<StackShare>,
     pub connection_loops: TaskTracker,
     /// Cancelled when this process accepts no more connections.
     pub draining: CancellationToken,
@@ -68,6 +71,7 @@ impl Proxy {
             upstream,
             access_log,
             unrouted: RouteMetrics::new("", ""),
+            unrouted_share: Arc::default(),
             connection_loops: TaskTracker::new(),
             draining: stopping.child_token(),
             stopping,

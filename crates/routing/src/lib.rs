@@ -6,10 +6,13 @@
 //! - Compiling never fails, because stored labels can be anything. A label that has no effect causes a [`Problem`].
 //! - A route whose guard cannot be applied stays in the table and is closed, so its requests do not reach a less specific route.
 //! - A restricted stack gets only requests for its granted hosts, and its names are apart from those of all other services.
+//! - Any labels give a table of at most [`TABLE_BYTES_MAX`]. Only the largest stacks lose routes to this bound.
+//! - A [`WorkMeter`] bounds the work for one request.
 //! - The normalized path chooses the route. A task receives another spelling only if all its readings have that route.
 //!
 //! The crate has no I/O, no clock and no randomness.
 
+mod meter;
 mod normalize;
 mod pattern;
 mod rule;
@@ -20,14 +23,17 @@ pub mod middleware;
 mod route;
 mod route_spec;
 
+mod budget;
 mod compile;
 mod grants;
 mod labels;
 mod table;
 
+pub use budget::{BudgetOwner, Excess, STACK_BYTES_MAX, TABLE_BYTES_MAX, find_fair_share, select_fitting, size::measure_middleware};
 pub use compile::{HIDDEN_NAME, RouteSet, StackBoundaries, compile, compile_within};
 pub use grants::{defined_name, is_host_granted, is_label_granted};
 pub use labels::{InvalidRouteLabel, Problem, RouteAdmission, check_route_labels, defined_objects, has_routing_labels, parse_address};
+pub use meter::WorkMeter;
 pub use middleware::Middleware;
 pub use normalize::{normalize_host, normalize_path, parse_host};
 pub use pattern::{InvalidPattern, Pattern};

@@ -1,5 +1,6 @@
 //! Gives each host and each path one spelling.
 
+use crate::meter::WorkMeter;
 use percent_encoding::percent_decode_str;
 use std::{
     borrow::Cow,
@@ -11,6 +12,8 @@ const HOST_BYTES_MAX: usize = 253;
 const DNS_LABEL_BYTES_MAX: usize = 63;
 /// Bounds the work for one request. Only a path that mixes several kinds of separators has more.
 const DECODED_READINGS_MAX: usize = 8;
+/// Rules run once for each reading. More bytes exhaust the meter. A path of 2 KiB may have all 64 readings.
+const READINGS_BYTES_MAX: usize = 128 << 10;
 const DECODING_STEPS: [fn(&str) -> String; 4] =
     [drop_parameters, |path| percent_decode_str(path).decode_utf8_lossy().into_owned(), |path| path.replace('\\', "/"), drop_parameters];
 
@@ -65,28 +68,29 @@ pub(crate) fn comparable_path(path: &str) -> Cow<'_, str> {
 /// Returns the other paths that an application may read in a normalized path.
 ///
 /// Applications decode reserved characters, drop `;parameters` and take `\` for `/`. Some then drop a host or resolve `..`.
-pub(crate) fn alternative_paths(path: &str) -> Vec<String> {
+pub(crate) fn alternative_paths(path: &str, meter: &WorkMeter) -> Vec<String> {
     if !path.bytes().any(|byte| matches!(byte, b'%' | b';' | b'\\')) {
         return Vec::new();
     }
     let mut paths = vec![comparable_path(path).into_owned()];
-    add_readings(&mut paths, &DECODING_STEPS);
-    add_readings(&mut paths, &[drop_authority, |path| resolve_segments(path).into_owned()]);
+    add_readings(&mut paths, meter, &DECODING_STEPS);
+    add_readings(&mut paths, meter, &[drop_authority, |path| resolve_segments(path).into_owned()]);
     paths.split_off(1)
 }
 
 /// Returns the paths that an application may read in a path that is not normalized.
 ///
 /// Returns `None` if there are too many, or if one has a dot segment, which applications resolve in too many ways.
-pub(crate) fn list_raw_readings(path: &str) -> Option<Vec<String>> {
+pub(crate) fn list_raw_readings(path: &str, meter: &WorkMeter) -> Option<Vec<String>> {
     let mut paths = vec![path.to_owned(), comparable_path(path).into_owned()];
     paths.dedup();
-    add_readings(&mut paths, &DECODING_STEPS);
+    add_readings(&mut paths, meter, &DECODING_STEPS);
     if paths.len() > DECODED_READINGS_MAX || paths.iter().flat_map(|path| path.split('/')).any(|segment| matches!(segment, "." | "..")) {
         return None;
     }
     add_readings(
         &mut paths,
+        meter,
         &[drop_authority, |path| format!("/{}", path.trim_start_matches('/')), |path| resolve_segments(path).into_owned()],
     );
     Some(paths)
@@ -99,12 +103,18 @@ fn drop_authority(path: &str) -> String {
 }
 
 /// Adds the result of each subset of the steps.
-fn add_readings(paths: &mut Vec<String>, steps: &[fn(&str) -> String]) {
+fn add_readings(paths: &mut Vec<String>, meter: &WorkMeter, steps: &[fn(&str) -> String]) {
     for step in steps {
         for index in 0..paths.len() {
+            if !meter.charge(paths.len() + paths[index].len()) {
+                return;
+            }
             let changed = step(&paths[index]);
             if !paths.contains(&changed) {
                 paths.push(changed);
+            }
+            if paths.iter().map(String::len).sum::<usize>() > READINGS_BYTES_MAX {
+                meter.exhaust();
             }
         }
     }

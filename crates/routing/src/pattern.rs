@@ -1,18 +1,38 @@
-//! Defines a regular expression that can be compared and sent.
+//! Defines a regular expression that can be compared and sent, and that runs only under a [`WorkMeter`].
 
+use crate::meter::WorkMeter;
 use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::{
     hash::{Hash, Hasher},
-    ops::Deref,
+    ops::Range,
+    sync::{Arc, OnceLock},
 };
 
 /// Matching takes time in proportion to the compiled size and the length of the text. A larger expression is rejected.
 const COMPILED_BYTES_MAX: usize = 32 * 1024;
 const SOURCE_BYTES_MAX: usize = 2048;
+const COMPILED_BYTES_MIN: usize = 512;
+const STATE_BYTES: usize = 32;
+/// Each replacement searches the rest of the text. Further matches stay unchanged.
+const REPLACEMENTS_MAX: usize = 32;
+/// The longest URI.
+const REPLACED_BYTES_MAX: usize = 64 << 10;
+/// Bounds the worst case of one replacement, in which each group is the whole match.
+const EXPANSION_BYTES_MAX: usize = 1 << 20;
 
+/// Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Pattern(Regex);
+pub struct Pattern(Arc<Expression>);
+
+#[derive(Debug)]
+struct Expression {
+    source: String,
+    groups: usize,
+    compiled_bytes: OnceLock<usize>,
+    /// It can be thousands of times larger than the source, so only a proxy that uses it keeps it.
+    regex: OnceLock<Regex>,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPattern {
@@ -27,15 +47,72 @@ impl Pattern {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(InvalidPattern::TooLong);
         }
-        RegexBuilder::new(source).size_limit(COMPILED_BYTES_MAX).build().map(Self).map_err(InvalidPattern::Syntax)
+        RegexBuilder::new(source).size_limit(COMPILED_BYTES_MAX).build().map(Self::from_regex).map_err(InvalidPattern::Syntax)
     }
-}
 
-impl Deref for Pattern {
-    type Target = Regex;
+    fn from_regex(regex: Regex) -> Self {
+        let source = regex.as_str().to_owned();
+        Self(Arc::new(Expression { source, groups: regex.captures_len(), compiled_bytes: OnceLock::new(), regex: OnceLock::new() }))
+    }
 
-    fn deref(&self) -> &Regex {
-        &self.0
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0.source
+    }
+
+    #[must_use]
+    pub fn is_match(&self, text: &str, meter: &WorkMeter) -> bool {
+        self.charge_search(text.len(), meter).is_some_and(|regex| regex.is_match(text))
+    }
+
+    #[must_use]
+    pub fn find(&self, text: &str, meter: &WorkMeter) -> Option<Range<usize>> {
+        Some(self.charge_search(text.len(), meter)?.find(text)?.range())
+    }
+
+    /// Returns `None` without a match. A result that is too long for a URI exhausts the meter.
+    #[must_use]
+    pub fn replace(&self, text: &str, replacement: &str, meter: &WorkMeter) -> Option<String> {
+        let mut replaced = String::new();
+        let mut end = None;
+        for groups in self.charge_search(text.len(), meter)?.captures_iter(text).take(REPLACEMENTS_MAX) {
+            let found = groups.get(0)?;
+            let expansion_bytes = replacement.len() + replacement.matches('$').count() * found.len();
+            if expansion_bytes > EXPANSION_BYTES_MAX || !meter.charge(replacement.len() + expansion_bytes / 4) {
+                meter.exhaust();
+                return None;
+            }
+            replaced.push_str(&text[end.unwrap_or(0)..found.start()]);
+            groups.expand(replacement, &mut replaced);
+            end = Some(found.end());
+            if replaced.len() > REPLACED_BYTES_MAX {
+                meter.exhaust();
+            }
+            self.charge_search(text.len() - found.end(), meter)?;
+        }
+        Some(replaced + &text[end?..])
+    }
+
+    /// Includes the tables of one search, which have the positions of all groups for each state.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        2 * self.as_str().len() + self.compiled_bytes() * (2 + self.0.groups)
+    }
+
+    fn charge_search(&self, text_bytes: usize, meter: &WorkMeter) -> Option<&Regex> {
+        let steps = || (text_bytes + 1).saturating_mul(self.compiled_bytes() / STATE_BYTES * (1 + self.0.groups / 8));
+        let compile = || Regex::new(self.as_str()).expect("the source has compiled before");
+        (!meter.is_exhausted() && meter.charge(steps())).then(|| self.0.regex.get_or_init(compile))
+    }
+
+    /// Rounds up to a power of two, because the library only tells whether an expression fits a size.
+    fn compiled_bytes(&self) -> usize {
+        *self.0.compiled_bytes.get_or_init(|| {
+            let mut bytes = COMPILED_BYTES_MIN;
+            while bytes < COMPILED_BYTES_MAX && RegexBuilder::new(self.as_str()).size_limit(bytes).build().is_err() {
+                bytes *= 2;
+            }
+            bytes
+        })
     }
 }
 
@@ -62,6 +139,6 @@ impl Serialize for Pattern {
 /// The limits do not apply, because the manager has checked them and its release may measure the size differently.
 impl<'de> Deserialize<'de> for Pattern {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Regex::new(&String::deserialize(deserializer)?).map(Self).map_err(D::Error::custom)
+        Regex::new(&String::deserialize(deserializer)?).map(Self::from_regex).map_err(D::Error::custom)
     }
 }

@@ -11,6 +11,9 @@ pub struct Route {
     /// The service whose labels define the route.
     pub service: ServiceId,
     pub service_name: String,
+    /// The routes of a stack share its part of each proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
     pub kind: RouteKind,
     pub rule: Rule,
     /// The rule as the operator reads it.

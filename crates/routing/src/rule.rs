@@ -1,10 +1,12 @@
 //! Defines the condition under which a request takes a route.
 
-use crate::pattern::Pattern;
+use crate::{meter::WorkMeter, pattern::Pattern};
 use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, net::IpAddr};
+
+const COMPARED_BYTES_PER_STEP: usize = 64;
 
 /// The parts of a request that rules read. `host` and the path of the URI are normalized.
 #[derive(Debug, Clone, Copy)]
@@ -13,6 +15,7 @@ pub struct RequestHead<'a> {
     pub host: &'a str,
     pub client: IpAddr,
     pub parts: &'a http::request::Parts,
+    pub meter: &'a WorkMeter,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -41,10 +44,10 @@ pub enum TextMatcher {
 }
 
 impl TextMatcher {
-    fn matches(&self, text: &str) -> bool {
+    fn matches(&self, text: &str, meter: &WorkMeter) -> bool {
         match self {
-            Self::Exact(expected) => expected == text,
-            Self::Regexp(pattern) => pattern.is_match(text),
+            Self::Exact(expected) => meter.charge(expected.len() / COMPARED_BYTES_PER_STEP) && expected == text,
+            Self::Regexp(pattern) => pattern.is_match(text, meter),
         }
     }
 }
@@ -53,25 +56,29 @@ impl Rule {
     /// `path` stands in for the path of the request.
     #[must_use]
     pub fn matches(&self, request: &RequestHead<'_>, path: &str) -> bool {
+        let meter = request.meter;
         match self {
+            _ if !meter.charge(1 + (request.host.len() + path.len()) / (4 * COMPARED_BYTES_PER_STEP)) => false,
             Self::Host(host) => match host.strip_prefix("*.") {
                 Some(domain) => parent_domain(request.host) == Some(domain),
                 None => host == request.host,
             },
-            Self::HostRegexp(pattern) => pattern.is_match(request.host),
-            Self::Path(matcher) => matcher.matches(path),
+            Self::HostRegexp(pattern) => pattern.is_match(request.host, meter),
+            Self::Path(matcher) => matcher.matches(path, meter),
             Self::PathPrefix(prefix) => path.starts_with(prefix),
             Self::PathSegments(prefix) => path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
             Self::Method(method) => request.parts.method.as_str().eq_ignore_ascii_case(method),
             Self::Header(name, matcher) => {
-                request.parts.headers.get_all(name).iter().any(|value| matcher.matches(&String::from_utf8_lossy(value.as_bytes())))
+                let mut values = request.parts.headers.get_all(name).into_iter().take_while(|value| meter.charge(1 + value.len() / 4));
+                meter.charge(2 + name.len() / 4) && values.any(|value| matcher.matches(&String::from_utf8_lossy(value.as_bytes()), meter))
             }
             Self::Query(name, matcher) => {
                 let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
                 let pairs = request.parts.uri.query().unwrap_or_default().split('&');
                 pairs
+                    .take_while(|pair| meter.charge(8 + pair.len() / 2))
                     .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-                    .any(|(key, value)| decode(key) == *name && matcher.matches(&decode(value)))
+                    .any(|(key, value)| decode(key) == *name && matcher.matches(&decode(value), meter))
             }
             Self::ClientIp(range) => range.contains(&request.client.to_canonical()),
             Self::Not(rule) => !rule.matches(request, path),

@@ -45,9 +45,20 @@ impl<T> RouteTable<T> {
     ///
     /// An application may read a path with `%2F`, `;` or `\` as another path. If that path has a guarded or closed route, the request
     /// takes that route. If the readings have different guards, or if `..` or `//` leads a reading out of all routes, the request has no
-    /// route.
+    /// route. Neither has a request that exhausts its meter.
     #[must_use]
     pub fn find(&self, request: &RequestHead<'_>) -> Option<&T> {
+        self.compare_readings(request).filter(|_| !request.meter.is_exhausted())
+    }
+
+    /// Returns the value of a route that names the host most exactly. It runs no rule.
+    #[must_use]
+    pub fn find_by_host(&self, is_tls: bool, host: &str) -> Option<&T> {
+        let candidates = if is_tls { &self.tls } else { &self.plain }.candidates(host);
+        candidates.into_iter().flatten().next().map(|&position| &self.entries[position].1)
+    }
+
+    fn compare_readings(&self, request: &RequestHead<'_>) -> Option<&T> {
         let path = request.parts.uri.path();
         let candidates = self.list_candidates(request);
         let find_entry = |path: &str| self.find_position(candidates, request, path).map(|position| &self.entries[position]);
@@ -55,13 +66,13 @@ impl<T> RouteTable<T> {
         if matches!(chosen.0.rule, Rule::Host(_)) && candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1 {
             return Some(&chosen.1);
         }
-        for reading in alternative_paths(path) {
+        for reading in alternative_paths(path, request.meter) {
             let Some(other) = find_entry(&reading) else { continue };
             let resolved = resolve_segments(&reading);
             if resolved != reading && find_entry(&resolved).is_none() {
                 return None;
             }
-            if !other.0.is_restricted() {
+            if std::ptr::eq(other, chosen) || !other.0.is_restricted() {
                 continue;
             }
             if !chosen.0.is_restricted() || other.0.closed.is_some() {
@@ -84,8 +95,11 @@ impl<T> RouteTable<T> {
         if !candidates.into_iter().flatten().any(|&position| position <= chosen && self.entries[position].0.rule.reads_path()) {
             return true;
         }
-        let Some(readings) = list_raw_readings(raw_path) else { return false };
-        readings.iter().chain(&alternative_paths(path)).all(|reading| self.find_position(candidates, request, reading) == Some(chosen))
+        let Some(readings) = list_raw_readings(raw_path, request.meter) else { return false };
+        readings
+            .iter()
+            .chain(&alternative_paths(path, request.meter))
+            .all(|reading| self.find_position(candidates, request, reading) == Some(chosen))
     }
 
     /// Returns the routes in the order of precedence.
@@ -98,8 +112,13 @@ impl<T> RouteTable<T> {
     }
 
     fn find_position(&self, candidates: [&[usize]; 3], request: &RequestHead<'_>, path: &str) -> Option<usize> {
-        let first_match = |positions: &[usize]| positions.iter().copied().find(|&at| self.entries[at].0.rule.matches(request, path));
-        candidates.into_iter().filter_map(first_match).min()
+        let mut best = None;
+        for positions in candidates {
+            let mut preceding =
+                positions.iter().copied().take_while(|&at| best.is_none_or(|best| at < best) && !request.meter.is_exhausted());
+            best = preceding.find(|&at| self.entries[at].0.rule.matches(request, path)).or(best);
+        }
+        best.filter(|_| !request.meter.is_exhausted())
     }
 }
 

@@ -1,7 +1,8 @@
 //! Lists the names that need a certificate, and the secrets that provide one.
 
+use super::secret_budget::SecretSizes;
 use rustls_pki_types::ServerName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_pki::ServerCertificate;
 use swarm_routing::{Route, is_host_granted};
 use swarm_state::State;
@@ -43,11 +44,16 @@ pub(super) struct SecretIndex {
     by_name: BTreeMap<String, Vec<SecretCertificate>>,
     /// A restricted stack must not have the key for this name.
     ui_host: Option<String>,
+    /// These secrets do not fit the proxies' table, and serve no name.
+    pub(super) excluded: BTreeSet<SecretId>,
+    /// These secrets exceed the limit of their stack.
+    pub(super) excessive: BTreeSet<SecretId>,
 }
 
 impl SecretIndex {
     pub(super) fn new(state: &State) -> Self {
         let mut index = Self { ui_host: state.ui_host().map(str::to_owned), ..Self::default() };
+        let mut counts = Vec::new();
         for secret in state.secrets().filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL)) {
             // Admission rejects a secret that does not parse.
             let Ok(parsed) = ServerCertificate::from_pem(secret.spec.data.bytes()) else { continue };
@@ -60,11 +66,14 @@ impl SecretIndex {
                 is_restricted: restriction.is_some(),
             };
             let is_granted = |name: &str| restriction.is_none_or(|policy| is_host_granted(&policy.grants, name));
-            for name in parsed.names.into_iter().filter(|name| is_certifiable(name) && is_granted(name)) {
+            let names = Vec::from_iter(parsed.names.into_iter().filter(|name| is_certifiable(name) && is_granted(name)));
+            counts.push((&**secret, names.len()));
+            for name in names {
                 index.by_name.entry(name).or_default().push(certificate);
             }
         }
-        index
+        let sizes = SecretSizes::new(counts);
+        Self { excluded: sizes.list_excluded(), excessive: sizes.list_excessive(), ..index }
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
@@ -83,6 +92,8 @@ impl SecretIndex {
     }
 
     pub(super) fn best(&self, name: &str, now: Timestamp) -> Option<&SecretCertificate> {
-        self.covering(name).filter(|secret| (secret.starts_at..secret.expires_at).contains(&now)).max()
+        self.covering(name)
+            .filter(|secret| (secret.starts_at..secret.expires_at).contains(&now) && !self.excluded.contains(&secret.id))
+            .max()
     }
 }

@@ -8,6 +8,7 @@
 //! - The CA for routes is apart from that of the nodes, so no route can name the identity of a node.
 
 mod compile;
+mod secret_budget;
 mod served;
 
 mod acme;
@@ -25,5 +26,6 @@ mod tests;
 pub(crate) use acme::client::ProxyBarrier;
 pub(crate) use compile::{changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui};
 pub(crate) use monitoring::{add_route_metrics, check_proxy};
+pub(crate) use secret_budget::check_secret_size;
 pub(crate) use served::{affects_certificates, pending_challenges, served_certificates};
 pub(crate) use status::visible_routes;

@@ -19,6 +19,8 @@ const RUNNING_ORDERS_MAX: usize = 8;
 const RUNNING_RETRIES_MAX: usize = 5;
 /// Bounds the size of a batch and the time for signing. The commit causes the next pass.
 const WRITES_PER_PASS_MAX: usize = 64;
+/// With more names that no route has, a certificate of the cluster's CA is deleted with its route. A stack could otherwise fill the state.
+const UNROUTED_NAMES_MAX: usize = 256;
 
 pub(super) struct PlanInput<'a> {
     pub(super) state: &'a State,
@@ -60,13 +62,16 @@ impl CertificatePlan {
 pub(super) fn plan_certificates(input: &PlanInput<'_>, ids: &mut dyn IdSource) -> CertificatePlan {
     let mut plan = CertificatePlan::default();
     let stored_names = input.state.certificates().map(|certificate| &certificate.name);
+    let unrouted =
+        input.state.certificates().filter(|certificate| certificate.secret.is_none() && !input.names.contains_key(&certificate.name));
+    let keeps_unrouted = unrouted.count() <= UNROUTED_NAMES_MAX;
     for name in input.names.keys().chain(input.secrets.names()).chain(stored_names).collect::<BTreeSet<_>>() {
         let stored = input.state.certificate_named(name);
         let create = || Certificate::new(CertificateId::from_random(ids.random()), name.clone());
         let mut certificate = stored.map_or_else(create, |stored| (**stored).clone());
         let needs_signature = choose_source(input, &mut certificate, &mut plan);
         end_abandoned_order(input, &mut certificate);
-        if is_obsolete(input, &certificate, &mut plan) {
+        if is_obsolete(input, &certificate, keeps_unrouted, &mut plan) {
             plan.deletions.extend(stored.cloned());
         } else if needs_signature || stored.is_none_or(|stored| **stored != certificate) {
             plan.puts.push(CertificatePut { certificate, needs_signature });
@@ -118,11 +123,12 @@ fn end_abandoned_order(input: &PlanInput<'_>, certificate: &mut Certificate) {
 }
 
 /// The object outlives its routes while it has a valid certificate or a history, so that a new deployment cannot exceed a limit.
-fn is_obsolete(input: &PlanInput<'_>, certificate: &Certificate, plan: &mut CertificatePlan) -> bool {
+fn is_obsolete(input: &PlanInput<'_>, certificate: &Certificate, keeps_unrouted: bool, plan: &mut CertificatePlan) -> bool {
     if input.names.contains_key(&certificate.name) || certificate.secret.is_some() || certificate.order.is_some() {
         return false;
     }
-    let expiries = certificate.acme.iter().map(|acme| &acme.keyed).chain(&certificate.cluster_signed).map(|keyed| keyed.expires_at);
+    let cluster_signed = certificate.cluster_signed.as_ref().filter(|_| keeps_unrouted);
+    let expiries = certificate.acme.iter().map(|acme| &acme.keyed).chain(cluster_signed).map(|keyed| keyed.expires_at);
     let history = certificate.ended_orders.iter().map(|order| order.ended_at.after(WEEK));
     expiries.chain(history).max().is_none_or(|end| plan.is_due(end, input.now))
 }

@@ -1,5 +1,6 @@
 //! Selects the certificates and the challenges that the proxies receive.
 
+use super::secret_budget::{SecretSizes, is_served_by_wildcard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -33,9 +34,12 @@ pub(crate) fn served_certificates(state: &State, routes: &[Route], now: Timestam
     let names: BTreeSet<_> = routes.iter().flat_map(Route::certificate_names).chain([String::new()]).collect();
     // All names of a secret are served, because a route with a regular expression lists no names.
     let certificates = state.certificates().filter(|certificate| certificate.secret.is_some() || names.contains(&certificate.name));
+    // The leader gives no name to such a secret, but an earlier release may have.
+    let excluded = SecretSizes::of_stored_names(state).list_excluded();
     let mut secrets = BTreeMap::new();
     let served = certificates.filter_map(|certificate| {
         let keyed = match select(state, certificate, now)? {
+            Selection::Secret(secret) if excluded.contains(&secret.id) || is_served_by_wildcard(state, certificate) => return None,
             Selection::Secret(secret) => secrets.entry(secret.id).or_insert_with(|| split_secret(secret)).clone()?,
             Selection::Acme(keyed) | Selection::ClusterCa(keyed) => Arc::new(to_message(keyed)),
         };

@@ -29,6 +29,8 @@ use swarm_types::{
 pub(super) const ROUTE_CHECK: &str = "route";
 pub(super) const CERTIFICATE_CHECK: &str = Finding::ROUTE_CERTIFICATE;
 const LABEL_ADVICE: &str = "Correct the labels of the service";
+/// The first route of a service lists all problems of the service. Each further route repeats this much of them.
+const REPEATED_PROBLEM_BYTES_MAX: usize = 1024;
 /// Only the operator can renew a secret. Certbot renews 30 days before the expiry.
 const SECRET_TIME_LEFT_MIN: Duration = Duration::from_secs(14 * 86_400);
 
@@ -48,11 +50,15 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
     let ca_cert = state.cluster().and_then(|cluster| cluster.route_ca.as_ref()).map(|root| root.chain.clone()).unwrap_or_default();
     let Some(proxy) = state.proxy() else { return RouteList { ca_cert, ..RouteList::default() } };
     let compiled = compile_routes_for(state, shows);
+    let mut problems = BTreeMap::<_, Vec<_>>::new();
+    for problem in &compiled.problems {
+        problems.entry(problem.service).or_default().push(problem);
+    }
     let view = StatusView {
         state,
         shows,
         proxy,
-        problems: &compiled.problems,
+        problems,
         node_problem: check_nodes(state, proxy),
         node_messages: state.nodes().map(|node| node.api.status.message.as_str()).collect(),
         names: routed_names(state, &compiled.routes),
@@ -61,11 +67,10 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
         nodes: node_addresses(state),
         now,
     };
-    let mut routes: Vec<_> =
-        compiled.routes.iter().filter(|route| !route.is_redirect_twin()).map(|route| view.describe_route(route)).collect();
-    let routed: BTreeSet<_> = compiled.routes.iter().map(|route| route.service).collect();
-    let with_problems: BTreeSet<_> = compiled.problems.iter().map(|problem| problem.service).collect();
-    routes.extend(with_problems.difference(&routed).map(|id| view.describe_service(*id, [*id].into())));
+    let mut routed = BTreeSet::new();
+    let listed = compiled.routes.iter().filter(|route| !route.is_redirect_twin());
+    let mut routes: Vec<_> = listed.map(|route| view.describe_route(route, routed.insert(route.service))).collect();
+    routes.extend(view.problems.keys().filter(|id| !routed.contains(*id)).map(|id| view.describe_service(*id, [*id].into(), true)));
     routes.sort_by(|a, b| (&a.host, &a.service, &a.name).cmp(&(&b.host, &b.service, &b.name)));
     RouteList { enabled: true, ca_cert, routes }
 }
@@ -80,7 +85,7 @@ struct StatusView<'a> {
     state: &'a State,
     shows: Visibility<'a>,
     proxy: &'a ProxySpec,
-    problems: &'a [Problem],
+    problems: BTreeMap<ServiceId, Vec<&'a Problem>>,
     node_problem: Option<Finding>,
     /// The status messages of the nodes, which include the problems of their proxies.
     node_messages: BTreeSet<&'a str>,
@@ -92,24 +97,29 @@ struct StatusView<'a> {
 }
 
 impl StatusView<'_> {
-    fn describe_service(&self, id: ServiceId, backends: BTreeSet<ServiceId>) -> RouteStatus {
+    fn describe_service(&self, id: ServiceId, backends: BTreeSet<ServiceId>, is_first: bool) -> RouteStatus {
         let mut status = RouteStatus { service: self.service_name(id).to_owned(), ..RouteStatus::default() };
         // A task with a health check is running only after the check has passed.
         for tasks in backends.into_iter().filter_map(|id| Some(service_status(self.state, self.state.service(id)?))) {
             status.healthy_tasks += tasks.running_tasks;
             status.desired_tasks += tasks.desired_tasks;
         }
-        for problem in self.problems.iter().filter(|problem| problem.service == id) {
+        let mut bytes = 0;
+        for problem in self.problems.get(&id).into_iter().flatten() {
+            bytes += problem.message.len();
+            if !is_first && bytes > REPEATED_PROBLEM_BYTES_MAX {
+                break;
+            }
             let message = format!("service {}: {}", status.service, problem.message);
             status.problems.push(Finding { severity: problem.severity, ..Finding::error(ROUTE_CHECK, message, LABEL_ADVICE) });
         }
         status
     }
 
-    fn describe_route(&self, route: &Route) -> RouteStatus {
+    fn describe_route(&self, route: &Route, is_first: bool) -> RouteStatus {
         let pool: BTreeSet<_> = route.backends.iter().map(|backend| backend.service).collect();
         let mut status =
-            RouteStatus { name: route.name.clone(), host: route.summary(), ..self.describe_service(route.service, pool.clone()) };
+            RouteStatus { name: route.name.clone(), host: route.summary(), ..self.describe_service(route.service, pool.clone(), is_first) };
         if route.managers.is_some() {
             status.service.clone_from(&route.service_name);
             for node in self.state.managers() {
@@ -176,7 +186,16 @@ impl StatusView<'_> {
         let CertificateStatus { name, source, secret, expires_at } = served;
         let acme = &self.proxy.acme;
         let advice = format!("Create a secret with a valid certificate and the label {CERTIFICATE_LABEL}");
+        let size_advice = "Remove unused certificates, or use certificates with fewer names";
         match (source, self.secrets.covering(name).max()) {
+            (_, Some(newest)) if self.secrets.excluded.contains(&newest.id) => {
+                let message = format!("the certificate in the secret {} does not fit the proxy's table", self.secret_name(newest.id));
+                Some(Finding::error(CERTIFICATE_CHECK, message, size_advice))
+            }
+            (CertificateSource::Secret, Some(newest)) if self.secrets.excessive.contains(&newest.id) => {
+                let message = format!("the certificate in the secret {} exceeds the limit of its stack", self.secret_name(newest.id));
+                check_secret_expiry(secret, *expires_at, self.now).or(Some(Finding::warning(CERTIFICATE_CHECK, message, size_advice)))
+            }
             (CertificateSource::Secret, _) => check_secret_expiry(secret, *expires_at, self.now),
             (CertificateSource::ClusterCa, Some(unused)) if self.secrets.best(name, self.now).is_none() => {
                 let reason = if unused.expires_at <= self.now { "has expired" } else { "is not valid yet" };

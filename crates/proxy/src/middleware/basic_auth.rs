@@ -1,7 +1,7 @@
 //! Runs the middleware `basicauth`.
 //!
-//! Hashes are slow by design. One thread computes them, and clients take turns, so guessing delays neither requests nor other logins for
-//! long. A user's last verified password needs no hash.
+//! Hashes are slow by design. Each stack computes one at a time, and its clients take turns, so guessing delays neither requests nor
+//! other logins for long. A user's last verified password needs no hash.
 
 use super::{
     headers::{header_text, is_same_variable, remove_headers},
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     body::{Body, plain_page},
-    client::limit_key,
+    fairness::WorkQueue,
 };
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -19,26 +19,18 @@ use http::{
 };
 use std::{
     collections::BTreeMap,
-    hash::{BuildHasher, RandomState},
     net::IpAddr,
     ops::ControlFlow::{self, Break, Continue},
-    sync::{Arc, LazyLock},
+    sync::Arc,
     time::Duration,
 };
 use subtle::ConstantTimeEq;
 use swarm_routing::middleware::{BasicAuth, PasswordHash};
-use tokio::sync::Mutex;
 
 /// The cost of MD5-crypt grows with the password. Longer credentials are wrong.
 const CREDENTIALS_BYTES_MAX: usize = 1024;
 /// A request that waits longer for its hash gets 503. The limits on connections and streams bound the number of waiting requests.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Each client waits in one of these queues, and only the first of each queue waits for the thread.
-const CLIENT_QUEUE_COUNT: usize = 64;
-
-static CLIENT_QUEUES: [Mutex<()>; CLIENT_QUEUE_COUNT] = [const { Mutex::const_new(()) }; CLIENT_QUEUE_COUNT];
-static QUEUE_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-static HASHING_THREAD: Mutex<()> = Mutex::const_new(());
 
 pub(super) struct PasswordGuard {
     users: BTreeMap<Vec<u8>, Arc<User>>,
@@ -69,8 +61,8 @@ impl PasswordGuard {
         })
     }
 
-    pub(super) async fn authenticate(&self, headers: &mut HeaderMap, client: IpAddr) -> ControlFlow<Response<Body>> {
-        let Ok(user) = tokio::time::timeout(VERIFY_TIMEOUT, self.find_user(headers, client)).await else {
+    pub(super) async fn authenticate(&self, headers: &mut HeaderMap, client: IpAddr, queue: &WorkQueue) -> ControlFlow<Response<Body>> {
+        let Ok(user) = tokio::time::timeout(VERIFY_TIMEOUT, self.find_user(headers, client, queue)).await else {
             return Break(plain_page(StatusCode::SERVICE_UNAVAILABLE, "Too many logins are in progress."));
         };
         let Some(user) = user else {
@@ -89,7 +81,7 @@ impl PasswordGuard {
         Continue(())
     }
 
-    async fn find_user(&self, headers: &HeaderMap, client: IpAddr) -> Option<&User> {
+    async fn find_user(&self, headers: &HeaderMap, client: IpAddr, queue: &WorkQueue) -> Option<&User> {
         let (scheme, encoded) = header_text(headers, AUTHORIZATION).split_once(' ')?;
         if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_BYTES_MAX {
             return None;
@@ -103,19 +95,14 @@ impl PasswordGuard {
         if is_verified() {
             return Some(user);
         }
-        let _turn = CLIENT_QUEUES[QUEUE_HASHER.hash_one(limit_key(client)) as usize % CLIENT_QUEUE_COUNT].lock().await;
+        let _turn = queue.lock_client(client).await;
         // A browser sends many requests with the same password at once.
         if is_verified() {
             return Some(user);
         }
-        let thread = HASHING_THREAD.lock().await;
         let candidate = Arc::clone(user);
-        let hashing = tokio::task::spawn_blocking(move || {
-            // The lock lasts as long as the work, even if the client disconnects.
-            let _thread = thread;
-            verify_password(&credentials[colon + 1..], &candidate.hash) && candidate.name == credentials[..colon]
-        });
-        let is_valid = hashing.await.inspect_err(|error| tracing::error!(%error, "could not verify a password")).ok()?;
+        let is_valid =
+            queue.run(move || verify_password(&credentials[colon + 1..], &candidate.hash) && candidate.name == credentials[..colon]).await;
         is_valid.then(|| {
             *user.verified.lock() = Some(fingerprint);
             &**user

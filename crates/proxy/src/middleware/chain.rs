@@ -13,31 +13,41 @@ use super::{
 use crate::{
     body::{Body, plain_page},
     client::ClientInfo,
+    fairness::{RequestWork, StackShare, measure_head, measure_headers},
     upstream::Upstream,
 };
 use http::{HeaderValue, Request, Response, StatusCode, header::SET_COOKIE, request::Parts};
 use ipnet::IpNet;
-use std::ops::ControlFlow::{self, Break, Continue};
+use std::{
+    ops::ControlFlow::{self, Break, Continue},
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 use swarm_routing::{
-    Middleware, Pattern, Route,
+    Middleware, Pattern, Route, measure_middleware,
     middleware::{Compress, PathRewrite, RedirectScheme},
 };
 
+/// A middleware may scan its settings and the head once without the meter.
+const SCANNED_BYTES_PER_STEP: usize = 16;
+/// Middlewares may add to the head of a request up to this size. A larger head gets 431.
+const EDITED_HEAD_BYTES_MAX: usize = 256 << 10;
+
 /// The middlewares of one route, with their rate limits and verified passwords.
 pub(crate) struct Chain {
-    steps: Vec<Step>,
+    /// Each with the size of its settings.
+    steps: Vec<(Step, usize)>,
 }
 
 enum Step {
     BasicAuth(PasswordGuard),
-    ForwardAuth(Box<AuthServer>),
+    ForwardAuth(Arc<AuthServer>),
     IpAllowList { ranges: Vec<IpNet>, reject_status: StatusCode },
     RateLimit(RateLimiter),
     Headers { request: HeaderEdits, response: HeaderEdits, https_response: HeaderEdits },
-    Cors(CorsPolicy),
+    Cors(Arc<CorsPolicy>),
     RedirectScheme(RedirectScheme),
-    RedirectRegex { pattern: Pattern, replacement: String, is_permanent: bool },
-    RewritePath(PathRewrite),
+    RedirectRegex { pattern: Pattern, replacement: Arc<str>, is_permanent: bool },
+    RewritePath(Arc<PathRewrite>),
     Compress(Compress),
 }
 
@@ -52,7 +62,8 @@ enum ResponseEdit<'a> {
 impl Chain {
     /// Fails if a header, a status or a URL of the route is invalid.
     pub(crate) fn new(route: &Route) -> http::Result<Self> {
-        Ok(Self { steps: route.middlewares.iter().cloned().map(Step::new).collect::<Result<_, _>>()? })
+        let steps = route.middlewares.iter().map(|middleware| Ok((Step::new(middleware.clone())?, measure_middleware(middleware))));
+        Ok(Self { steps: steps.collect::<http::Result<_>>()? })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -65,6 +76,7 @@ impl Chain {
         request: Request<Body>,
         client: &ClientInfo,
         upstream: &Upstream,
+        mut work: RequestWork<'_>,
         next: impl FnOnce(Request<Body>) -> F + Send,
     ) -> Response<Body>
     where
@@ -72,15 +84,25 @@ impl Chain {
     {
         let (mut head, body) = request.into_parts();
         let mut edits = Vec::new();
-        let response = 'response: {
-            for step in &self.steps {
-                if let Break(response) = step.apply(&mut head, client, upstream, &mut edits).await {
+        let mut response = 'response: {
+            for (step, settings_bytes) in &self.steps {
+                let head_bytes = measure_head(&head);
+                if head_bytes > EDITED_HEAD_BYTES_MAX {
+                    break 'response plain_page(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "The headers are too large.");
+                }
+                work.charge((settings_bytes + head_bytes) / SCANNED_BYTES_PER_STEP).await;
+                if let Break(response) = step.apply(&mut head, client, upstream, &mut work, &mut edits).await {
                     break 'response response;
                 }
             }
             next(Request::from_parts(head, body)).await
         };
-        edits.into_iter().rfold(response, |response, edit| edit.apply(response))
+        while let Some(edit) = edits.pop() {
+            let head_bytes = measure_headers(response.headers());
+            work.charge(head_bytes / SCANNED_BYTES_PER_STEP).await;
+            response = edit.apply(response, work.stack);
+        }
+        response
     }
 }
 
@@ -88,7 +110,7 @@ impl Step {
     fn new(middleware: Middleware) -> http::Result<Self> {
         Ok(match middleware {
             Middleware::BasicAuth(settings) => Self::BasicAuth(PasswordGuard::new(settings)?),
-            Middleware::ForwardAuth(settings) => Self::ForwardAuth(Box::new(AuthServer::new(settings)?)),
+            Middleware::ForwardAuth(settings) => Self::ForwardAuth(Arc::new(AuthServer::new(settings)?)),
             Middleware::IpAllowList { ranges, reject_status } => Self::IpAllowList { ranges, reject_status: reject_status.try_into()? },
             Middleware::RateLimit(settings) => Self::RateLimit(RateLimiter::new(settings)),
             Middleware::Headers(headers) => Self::Headers {
@@ -96,10 +118,12 @@ impl Step {
                 response: HeaderEdits::new(&headers.response)?,
                 https_response: HeaderEdits::new(&headers.https_response)?,
             },
-            Middleware::Cors(settings) => Self::Cors(CorsPolicy::new(settings)?),
+            Middleware::Cors(settings) => Self::Cors(Arc::new(CorsPolicy::new(settings)?)),
             Middleware::RedirectScheme(settings) => Self::RedirectScheme(settings),
-            Middleware::RedirectRegex { pattern, replacement, is_permanent } => Self::RedirectRegex { pattern, replacement, is_permanent },
-            Middleware::RewritePath(rewrite) => Self::RewritePath(rewrite),
+            Middleware::RedirectRegex { pattern, replacement, is_permanent } => {
+                Self::RedirectRegex { pattern, replacement: replacement.into(), is_permanent }
+            }
+            Middleware::RewritePath(rewrite) => Self::RewritePath(Arc::new(rewrite)),
             Middleware::Compress(settings) => Self::Compress(settings),
         })
     }
@@ -109,28 +133,43 @@ impl Step {
         head: &mut Parts,
         client: &ClientInfo,
         upstream: &Upstream,
+        work: &mut RequestWork<'_>,
         edits: &mut Vec<ResponseEdit<'a>>,
     ) -> ControlFlow<Response<Body>> {
         match self {
-            Self::BasicAuth(guard) => guard.authenticate(&mut head.headers, client.origin).await?,
+            Self::BasicAuth(guard) => guard.authenticate(&mut head.headers, client.origin, &work.stack.hashing).await?,
             Self::ForwardAuth(server) => {
-                edits.extend(server.authorize(head, upstream).await?.into_iter().rev().map(ResponseEdit::AddCookie))
+                edits.extend(Box::pin(server.authorize(head, upstream, work)).await?.into_iter().rev().map(ResponseEdit::AddCookie))
             }
             Self::IpAllowList { ranges, reject_status } => {
                 if !ranges.iter().any(|range| range.contains(&client.origin)) {
                     return Break(plain_page(*reject_status, "This page is not available."));
                 }
             }
-            Self::RateLimit(limiter) => limiter.admit(head, client.origin).await?,
+            Self::RateLimit(limiter) => limiter.admit(head, client.origin, work.stack.rate_limiter_count.load(Relaxed)).await?,
             Self::Headers { request, response, https_response } => {
                 request.apply(&mut head.headers);
                 edits.push(ResponseEdit::Headers(response));
                 edits.extend(is_https(head).then_some(ResponseEdit::Headers(https_response)));
             }
-            Self::Cors(policy) => edits.push(ResponseEdit::Cors { policy, allowed_origin: policy.check_request(head)? }),
+            Self::Cors(policy) => {
+                let shared = Arc::clone(policy);
+                let allowed_origin = work.run(head, move |head, meter| shared.check_request(head, meter)).await??;
+                edits.push(ResponseEdit::Cors { policy, allowed_origin });
+            }
             Self::RedirectScheme(settings) => redirect_to_scheme(settings, head)?,
-            Self::RedirectRegex { pattern, replacement, is_permanent } => redirect_by_pattern(pattern, replacement, *is_permanent, head)?,
-            Self::RewritePath(rewrite) => rewrite_path(rewrite, head)?,
+            Self::RedirectRegex { pattern, replacement, is_permanent } => {
+                let pattern = pattern.clone();
+                let replacement = Arc::clone(replacement);
+                let is_permanent = *is_permanent;
+                work.run(head, move |head, meter| redirect_by_pattern(&pattern, &replacement, is_permanent, head, meter)).await??;
+            }
+            Self::RewritePath(rewrite) => {
+                let rewrite = Arc::clone(rewrite);
+                if let Some(target) = work.run(head, move |head, meter| rewrite_path(&rewrite, &head.uri, meter)).await?? {
+                    target.apply(head);
+                }
+            }
             Self::Compress(settings) => edits.push(ResponseEdit::Compress { settings, accepts_gzip: accepts_gzip(head) }),
         }
         Continue(())
@@ -138,14 +177,14 @@ impl Step {
 }
 
 impl ResponseEdit<'_> {
-    fn apply(self, mut response: Response<Body>) -> Response<Body> {
+    fn apply(self, mut response: Response<Body>, stack: &Arc<StackShare>) -> Response<Body> {
         match self {
             Self::Headers(edits) => edits.apply(response.headers_mut()),
             Self::AddCookie(cookie) => {
                 response.headers_mut().append(SET_COOKIE, cookie);
             }
             Self::Cors { policy, allowed_origin } => policy.edit_response(response.headers_mut(), allowed_origin),
-            Self::Compress { settings, accepts_gzip } => return compress_response(settings, accepts_gzip, response),
+            Self::Compress { settings, accepts_gzip } => return compress_response(settings, accepts_gzip, stack, response),
         }
         response
     }

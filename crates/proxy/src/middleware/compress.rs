@@ -1,22 +1,27 @@
 //! Runs the middleware `compress`. It sends what it has whenever the task pauses, so a streamed response stays live.
 
 use super::headers::{add_vary, header_text, list_items};
-use crate::body::{Body, BoxError};
+use crate::{
+    body::{Body, BoxError},
+    fairness::{STACK_ENCODERS_MAX, StackShare},
+};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use http::{HeaderValue, Method, Response, header, request::Parts};
 use hyper::body::{Body as HttpBody, Frame};
 use std::{
-    io::Write,
+    io::{self, Write},
     pin::Pin,
-    task::{Context, Poll},
+    sync::Arc,
+    task::{Context, Poll, ready},
 };
 use swarm_routing::middleware::Compress;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio_util::task::AbortOnDropHandle;
 
 /// An encoder takes about 300 kB. While all are in use, further responses go out uncompressed.
-static ENCODERS: Semaphore = Semaphore::const_new(128);
-/// Higher levels save a few percent, and hold up the other requests of the thread for longer.
+static ENCODERS: Semaphore = Semaphore::const_new(2 * STACK_ENCODERS_MAX);
+/// Higher levels save a few percent, and hold up the other requests of the stack for longer.
 const LEVEL: Compression = Compression::new(3);
 /// The starts of the media types of message streams and of formats that are compressed already.
 const SKIPPED_TYPES: &str = "text/event-stream application/grpc application/gzip application/x-gzip application/zip application/zstd \
@@ -31,23 +36,31 @@ pub(super) fn accepts_gzip(head: &Parts) -> bool {
     head.method != Method::HEAD && quality_of("gzip").or_else(|| quality_of("*")).is_some_and(|quality| quality > 0.0)
 }
 
-pub(super) fn compress_response(settings: &Compress, accepts_gzip: bool, mut response: Response<Body>) -> Response<Body> {
+pub(super) fn compress_response(
+    settings: &Compress,
+    accepts_gzip: bool,
+    stack: &Arc<StackShare>,
+    mut response: Response<Body>,
+) -> Response<Body> {
     if !is_compressible(settings, &response) {
         return response;
     }
     let headers = response.headers_mut();
     add_vary(headers, "Accept-Encoding");
     let Some(Ok(permit)) = accepts_gzip.then(|| ENCODERS.try_acquire()) else { return response };
+    let Ok(stack_permit) = Arc::clone(&stack.encoders).try_acquire_owned() else { return response };
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::ACCEPT_RANGES);
     response.map(|source| {
         Body::wrap(GzipBody {
             source: Some(source),
-            encoder: GzEncoder::new(Vec::new(), LEVEL),
+            encoder: None,
+            encoding: None,
+            stack: Arc::clone(stack),
             needs_flush: false,
             trailers: None,
-            _permit: permit,
+            _permits: (permit, stack_permit),
         })
     })
 }
@@ -65,13 +78,31 @@ fn is_compressible(settings: &Compress, response: &Response<Body>) -> bool {
         && (settings.included_types.is_empty() || settings.included_types.contains(&media_type))
 }
 
+type Encoder = GzEncoder<Vec<u8>>;
+
 struct GzipBody {
     /// `None` after its end.
     source: Option<Body>,
-    encoder: GzEncoder<Vec<u8>>,
+    /// `None` before the first data, and while `encoding` has it.
+    encoder: Option<Encoder>,
+    encoding: Option<AbortOnDropHandle<io::Result<Encoder>>>,
+    stack: Arc<StackShare>,
     needs_flush: bool,
     trailers: Option<Frame<Bytes>>,
-    _permit: SemaphorePermit<'static>,
+    _permits: (SemaphorePermit<'static>, OwnedSemaphorePermit),
+}
+
+impl GzipBody {
+    fn start_encoding(&mut self, operation: impl FnOnce(&mut Encoder) -> io::Result<()> + Send + 'static) {
+        let encoder = self.encoder.take();
+        let stack = Arc::clone(&self.stack);
+        let encode = move || {
+            let mut encoder = encoder.unwrap_or_else(|| GzEncoder::new(Vec::new(), LEVEL));
+            operation(&mut encoder).map(|()| encoder)
+        };
+        // A body that its reader stops polling must not keep its turn in the queue.
+        self.encoding = Some(AbortOnDropHandle::new(tokio::spawn(async move { stack.compression.run(encode).await })));
+    }
 }
 
 impl HttpBody for GzipBody {
@@ -80,54 +111,66 @@ impl HttpBody for GzipBody {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
-        while this.encoder.get_ref().is_empty() {
+        loop {
+            if let Some(encoding) = &mut this.encoding {
+                let result = ready!(Pin::new(encoding).poll(context));
+                this.encoding = None;
+                let output = std::mem::take(this.encoder.insert(result??).get_mut());
+                if !output.is_empty() {
+                    return Poll::Ready(Some(Ok(Frame::data(output.into()))));
+                }
+            }
             let Some(source) = &mut this.source else { return Poll::Ready(this.trailers.take().map(Ok)) };
             match Pin::new(source).poll_frame(context)?.map(|frame| frame.map(Frame::into_data)) {
-                Poll::Pending if std::mem::take(&mut this.needs_flush) => this.encoder.flush()?,
+                Poll::Pending if std::mem::take(&mut this.needs_flush) => this.start_encoding(Encoder::flush),
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Some(Ok(data))) => {
-                    this.encoder.write_all(&data)?;
+                    this.start_encoding(move |encoder| encoder.write_all(&data));
                     this.needs_flush = true;
                 }
                 Poll::Ready(end) => {
                     this.trailers = end.and_then(Result::err);
                     this.source = None;
-                    this.encoder.try_finish()?;
+                    this.start_encoding(Encoder::try_finish);
                 }
             }
         }
-        Poll::Ready(Some(Ok(Frame::data(std::mem::take(this.encoder.get_mut()).into()))))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_util::{FutureExt, StreamExt, stream};
+    use futures_util::{StreamExt, stream};
     use http_body_util::{BodyExt, StreamBody};
 
     fn compress(frames: Vec<Result<Frame<Bytes>, BoxError>>) -> Body {
         let settings = Compress { included_types: Vec::new(), excluded_types: Vec::new(), body_bytes_min: 1024 };
-        compress_response(&settings, true, Response::new(Body::wrap(StreamBody::new(stream::iter(frames).chain(stream::pending())))))
-            .into_body()
+        compress_response(
+            &settings,
+            true,
+            &Arc::default(),
+            Response::new(Body::wrap(StreamBody::new(stream::iter(frames).chain(stream::pending())))),
+        )
+        .into_body()
     }
 
-    #[test]
-    fn the_client_can_decode_all_that_a_pausing_task_has_sent() {
+    #[tokio::test]
+    async fn the_client_can_decode_all_that_a_pausing_task_has_sent() {
         let mut body = compress(vec![Ok(Frame::data("first line".into()))]);
         let mut decoder = flate2::write::GzDecoder::new(Vec::new());
-        while let Some(frame) = body.frame().now_or_never() {
+        while decoder.get_ref() != b"first line" {
+            let frame = tokio::time::timeout(std::time::Duration::from_secs(60), body.frame()).await.unwrap();
             decoder.write_all(frame.unwrap().unwrap().data_ref().unwrap()).unwrap();
+            decoder.flush().unwrap();
         }
-        decoder.flush().unwrap();
-        assert_eq!(decoder.get_ref(), b"first line");
     }
 
-    #[test]
-    fn trailers_and_errors_of_the_task_reach_the_client() {
-        let end_with = |last| compress(vec![Ok(Frame::data("text".into())), last]).collect().now_or_never().unwrap();
+    #[tokio::test]
+    async fn trailers_and_errors_of_the_task_reach_the_client() {
+        let end_with = |last| compress(vec![Ok(Frame::data("text".into())), last]).collect();
         let trailers = http::HeaderMap::from_iter([(header::ETAG, 1.into())]);
-        assert_eq!(end_with(Ok(Frame::trailers(trailers.clone()))).unwrap().trailers(), Some(&trailers));
-        assert!(end_with(Err("reset".into())).is_err());
+        assert_eq!(end_with(Ok(Frame::trailers(trailers.clone()))).await.unwrap().trailers(), Some(&trailers));
+        assert!(end_with(Err("reset".into())).await.is_err());
     }
 }

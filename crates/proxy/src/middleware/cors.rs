@@ -8,7 +8,7 @@ use http::{
     request::Parts,
 };
 use std::ops::ControlFlow::{self, Break, Continue};
-use swarm_routing::middleware::Cors;
+use swarm_routing::{WorkMeter, middleware::Cors};
 
 pub(super) struct CorsPolicy {
     preflight: HeaderEdits,
@@ -22,11 +22,11 @@ impl CorsPolicy {
     }
 
     /// Responds to a preflight request. For other requests it returns the value of `Access-Control-Allow-Origin`.
-    pub(super) fn check_request(&self, head: &Parts) -> ControlFlow<Response<Body>, Option<HeaderValue>> {
+    pub(super) fn check_request(&self, head: &Parts, meter: &WorkMeter) -> ControlFlow<Response<Body>, Option<HeaderValue>> {
         let origin = header_text(&head.headers, ORIGIN);
         let allowed_origin = match self.settings.origins.iter().find(|allowed| *allowed == "*" || *allowed == origin) {
             Some(allowed) if allowed == "*" => Some(HeaderValue::from_static("*")),
-            None if !self.settings.origin_patterns.iter().any(|pattern| pattern.is_match(origin)) => None,
+            None if !self.settings.origin_patterns.iter().any(|pattern| pattern.is_match(origin, meter)) => None,
             _ => head.headers.get(ORIGIN).cloned(),
         };
         if head.method != Method::OPTIONS || origin.is_empty() || !head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {

@@ -3,6 +3,7 @@
 use super::headers::{header_text, is_same_variable, path_and_query, remove_headers};
 use crate::{
     body::{Body, BoxError, plain_page},
+    fairness::RequestWork,
     upstream::Upstream,
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
@@ -15,12 +16,12 @@ use hyper_util::{
 use std::{
     ops::ControlFlow::{self, Break, Continue},
     sync::{
-        LazyLock,
+        Arc, LazyLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
-use swarm_routing::middleware::ForwardAuth;
+use swarm_routing::{WorkMeter, middleware::ForwardAuth};
 use tokio::time::timeout;
 
 /// As in Traefik. A slower server causes 502.
@@ -77,8 +78,16 @@ impl AuthServer {
     }
 
     /// Returns the cookies for the response if the server approves the request.
-    pub(super) async fn authorize(&self, head: &mut Parts, upstream: &Upstream) -> ControlFlow<Response<Body>, Vec<HeaderValue>> {
-        let result = timeout(RESPONSE_TIMEOUT, self.send_request(head, upstream)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    pub(super) async fn authorize(
+        self: &Arc<Self>,
+        head: &mut Parts,
+        upstream: &Upstream,
+        work: &mut RequestWork<'_>,
+    ) -> ControlFlow<Response<Body>, Vec<HeaderValue>> {
+        let server = Arc::clone(self);
+        let headers = work.run(head, move |head, meter| server.select_headers(&head.headers, meter)).await?;
+        let result =
+            timeout(RESPONSE_TIMEOUT, self.send_request(head, headers, upstream)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);
         let (approval, body) = match result {
             Ok(response) if response.status().is_success() => response.into_parts(),
@@ -91,24 +100,40 @@ impl AuthServer {
             }
         };
         let _drained = timeout(APPROVAL_BODY_TIMEOUT, Limited::new(body, APPROVAL_BYTES_MAX).collect()).await;
-        // The client must not supply a header that the task believes to come from the server.
-        remove_headers(&mut head.headers, |name| self.is_set_by_server(name));
-        copy_headers(&approval.headers, &mut head.headers, |name| self.is_set_by_server(name));
-        let is_listed = |cookie: &&HeaderValue| {
-            let name = cookie.as_bytes().split(|byte| *byte == b'=').next();
-            self.settings.response_cookies.iter().any(|listed| Some(listed.as_bytes()) == name)
-        };
-        Continue(approval.headers.get_all(header::SET_COOKIE).iter().filter(is_listed).cloned().collect())
+        let server = Arc::clone(self);
+        let (headers, cookies) = work.run(head, move |head, meter| server.merge_approval(&head.headers, &approval.headers, meter)).await?;
+        head.headers = headers;
+        Continue(cookies)
     }
 
-    async fn send_request(&self, head: &Parts, upstream: &Upstream) -> Result<Response<Body>, BoxError> {
+    /// Returns the new headers of the request, and the cookies for the response.
+    fn merge_approval(&self, request: &HeaderMap, approval: &HeaderMap, meter: &WorkMeter) -> (HeaderMap, Vec<HeaderValue>) {
+        let mut headers = request.clone();
+        // The client must not supply a header that the task believes to come from the server.
+        remove_headers(&mut headers, |name| self.is_set_by_server(name, meter));
+        copy_headers(approval, &mut headers, |name| self.is_set_by_server(name, meter));
+        let listed = &self.settings.response_cookies;
+        let is_listed = |cookie: &&HeaderValue| {
+            let name = cookie.as_bytes().split(|byte| *byte == b'=').next();
+            meter.charge(listed.len()) && listed.iter().any(|listed| Some(listed.as_bytes()) == name)
+        };
+        (headers, approval.get_all(header::SET_COOKIE).iter().filter(is_listed).cloned().collect())
+    }
+
+    fn select_headers(&self, request: &HeaderMap, meter: &WorkMeter) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        let listed = &self.settings.request_headers;
+        copy_headers(request, &mut headers, |name| {
+            listed.is_empty() || name.starts_with("x-forwarded-") || (meter.charge(listed.len()) && listed.iter().any(|item| item == name))
+        });
+        headers
+    }
+
+    async fn send_request(&self, head: &Parts, selected: HeaderMap, upstream: &Upstream) -> Result<Response<Body>, BoxError> {
         let method = if self.settings.preserves_method { &head.method } else { &Method::GET };
         let mut request = Request::builder().method(method).uri(&self.uri).header(header::HOST, &self.host).body(Body::empty())?;
         let headers = request.headers_mut();
-        let listed = &self.settings.request_headers;
-        copy_headers(&head.headers, headers, |name| {
-            listed.is_empty() || name.starts_with("x-forwarded-") || listed.iter().any(|item| item == name)
-        });
+        headers.extend(selected);
         // The server must judge the request that the proxy routes, even if a load balancer passes on these headers from its client.
         headers.insert("x-forwarded-method", head.method.as_str().parse()?);
         headers.insert("x-forwarded-host", header_text(&head.headers, header::HOST).parse()?);
@@ -120,12 +145,14 @@ impl AuthServer {
         if response.status().is_informational() { Err("the server switched protocols".into()) } else { Ok(response) }
     }
 
-    fn is_set_by_server(&self, name: &str) -> bool {
+    fn is_set_by_server(&self, name: &str, meter: &WorkMeter) -> bool {
         let mut patterns = self.settings.response_header_pattern.iter();
         !MESSAGE_HEADERS.contains(&name)
+            && meter.charge(self.settings.response_headers.len() * (1 + name.len() / 8))
             && (self.settings.response_headers.iter().any(|listed| is_same_variable(listed, name))
-                || patterns
-                    .any(|pattern| pattern.is_match(name) || pattern.is_match(&name.replace(|c: char| !c.is_ascii_alphanumeric(), "-"))))
+                || patterns.any(|pattern| {
+                    pattern.is_match(name, meter) || pattern.is_match(&name.replace(|c: char| !c.is_ascii_alphanumeric(), "-"), meter)
+                }))
     }
 
     fn adapt_denial(&self, denial: Response<Body>) -> Response<Body> {

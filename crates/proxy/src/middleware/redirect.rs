@@ -9,7 +9,7 @@ use http::{
 };
 use std::ops::ControlFlow::{self, Break, Continue};
 use swarm_routing::{
-    Pattern,
+    Pattern, WorkMeter,
     middleware::{RedirectPort, RedirectScheme},
 };
 
@@ -30,11 +30,17 @@ pub(super) fn redirect_to_scheme(settings: &RedirectScheme, head: &Parts) -> Con
     Break(redirect(head, &format_url(settings.to_https, host, target_port, head), settings.is_permanent))
 }
 
-pub(super) fn redirect_by_pattern(pattern: &Pattern, replacement: &str, is_permanent: bool, head: &Parts) -> ControlFlow<Response<Body>> {
+pub(super) fn redirect_by_pattern(
+    pattern: &Pattern,
+    replacement: &str,
+    is_permanent: bool,
+    head: &Parts,
+    meter: &WorkMeter,
+) -> ControlFlow<Response<Body>> {
     let (host, port) = split_authority(head);
     let url = format_url(is_https(head), host, port, head);
-    let target = pattern.replacen(&url, super::rewrite::REPLACEMENTS_MAX, replacement);
-    if target == url { Continue(()) } else { Break(redirect(head, &target, is_permanent)) }
+    let target = pattern.replace(&url, replacement, meter).filter(|target| *target != url);
+    target.map_or(Continue(()), |target| Break(redirect(head, &target, is_permanent)))
 }
 
 fn default_port(is_https: bool) -> u16 {

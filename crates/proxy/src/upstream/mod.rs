@@ -38,6 +38,8 @@ use upload::Upload;
 
 /// A request that crashes its task must not crash all tasks.
 const SENDS_MAX: usize = 3;
+/// Bounds the connects of one request to a large service whose tasks all refuse. The next request begins with the other tasks.
+const TRIED_TASKS_MAX: usize = 64;
 /// A connect that takes longer is joined by one to the next task.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
 /// One lost segment, which is repeated after a second, must not move a session to another task.
@@ -171,7 +173,9 @@ impl Upstream {
         loop {
             let changed = self.tasks.changed.notified();
             let mut delay = HEDGE_DELAY;
-            if let Some(lease) = first.take().or_else(|| self.tasks.choose(selector, &tried, Instant::now())) {
+            if tried.len() < TRIED_TASKS_MAX
+                && let Some(lease) = first.take().or_else(|| self.tasks.choose(selector, &tried, Instant::now()))
+            {
                 if selector.sticks_to(&lease.task) {
                     delay = STICKY_HEDGE_DELAY;
                 }

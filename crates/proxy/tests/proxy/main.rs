@@ -5,6 +5,7 @@
 mod canary;
 mod certificates;
 mod failures;
+mod fairness;
 mod guards;
 mod http2;
 mod lifecycle;

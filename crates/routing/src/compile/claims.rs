@@ -1,10 +1,19 @@
 //! Detects that two routes ask for the same requests, and leaves them to the older one.
 
-use crate::{labels::Report, route::Route, rule::Rule};
+use crate::{
+    budget::size::{Footprint, ITEM_BYTES},
+    labels::Report,
+    route::Route,
+    rule::Rule,
+};
 use std::collections::HashMap;
 
 /// A rule with more alternatives is compared as a whole.
 const ALTERNATIVES_MAX: usize = 256;
+/// A route is compared with this many older routes that ask for the same requests.
+const HOLDERS_MAX: usize = 32;
+/// A message may quote the whole rule, so further overlaps of one route get none.
+const DESCRIBED_OVERLAPS_MAX: usize = 32;
 
 pub(super) struct Claimant {
     pub(super) route: Route,
@@ -29,10 +38,11 @@ impl Claims {
         let mut lost = Vec::new();
         let mut held = Vec::new();
         let mut conflict = None;
-        for conditions in alternatives {
+        let mut overlaps = 0;
+        for (index, conditions) in alternatives.into_iter().enumerate() {
             let key = (new.route.is_tls(), canonical_rule(&conditions));
             let holders = self.holders.get(&key).into_iter().flatten().map(|&position| &self.claimants[position]);
-            if holders.clone().any(|old| old.shares_target(&new) && is_copy(&old.route, &new.route)) {
+            if index == 0 && holders.clone().any(|old| old.shares_target(&new) && is_copy(&old.route, &new.route)) {
                 return;
             }
             let describe = |old: &Claimant| {
@@ -40,11 +50,14 @@ impl Claims {
                 format!("the service {} already has the route {requests}", old.shown_name)
             };
             if let Some(old) = holders.clone().find(|old| !old.shares_target(&new) && !old.is_ranked_against(&new)) {
-                report.error(conflict.insert(describe(old)).clone());
+                if lost.len() < DESCRIBED_OVERLAPS_MAX {
+                    report.error(conflict.insert(describe(old)).clone());
+                }
                 lost.push(Rule::All(conditions.into_iter().cloned().collect()));
                 continue;
             }
-            if let Some(old) = holders.clone().next() {
+            if let Some(old) = holders.clone().next().filter(|_| overlaps < DESCRIBED_OVERLAPS_MAX) {
+                overlaps += 1;
                 report.warn(format!("{}; only the route with the higher priority gets requests", describe(old)));
             }
             held.push(key);
@@ -58,7 +71,10 @@ impl Claims {
             new.route.rule = Rule::All(vec![new.route.rule, Rule::Not(Box::new(Rule::Any(lost)))]);
         }
         for key in held {
-            self.holders.entry(key).or_default().push(self.claimants.len());
+            let holders = self.holders.entry(key).or_default();
+            if holders.len() < HOLDERS_MAX && holders.last() != Some(&self.claimants.len()) {
+                holders.push(self.claimants.len());
+            }
         }
         self.claimants.push(new);
     }
@@ -80,7 +96,34 @@ impl Claimant {
 }
 
 fn is_copy(old: &Route, new: &Route) -> bool {
-    *old == Route { name: old.name.clone(), service: old.service, service_name: old.service_name.clone(), ..new.clone() }
+    let renamed = || Route {
+        name: old.name.clone(),
+        service: old.service,
+        service_name: old.service_name.clone(),
+        stack: old.stack.clone(),
+        ..new.clone()
+    };
+    old.priority == new.priority && old.middlewares == new.middlewares && *old == renamed()
+}
+
+/// Returns the size of the result of [`list_alternatives`], without building it.
+pub(super) fn measure_alternatives(rule: &Rule) -> usize {
+    let (count, bytes) = count_alternatives(rule);
+    count * ITEM_BYTES + bytes
+}
+
+/// Returns the number of the alternatives, and the size of their conditions.
+fn count_alternatives(rule: &Rule) -> (usize, usize) {
+    let expanded = match rule {
+        Rule::Any(rules) => {
+            rules.iter().map(count_alternatives).reduce(|left, right| (left.0 + right.0, left.1 + right.1)).or(Some((0, 0)))
+        }
+        Rule::All(rules) => rules.iter().map(count_alternatives).try_fold((1, 0), |(count, bytes), (factor_count, factor_bytes)| {
+            (count * factor_count <= ALTERNATIVES_MAX).then_some((count * factor_count, bytes * factor_count + factor_bytes * count))
+        }),
+        _ => None,
+    };
+    expanded.unwrap_or_else(|| (1, Footprint::of_rule(rule).bytes))
 }
 
 /// Returns the disjunctive normal form: the rule matches if all conditions of one alternative do.
@@ -88,10 +131,14 @@ fn list_alternatives(rule: &Rule) -> Vec<Vec<&Rule>> {
     match rule {
         Rule::Any(rules) => rules.iter().flat_map(list_alternatives).collect(),
         Rule::All(rules) => {
-            let mut product = vec![Vec::new()];
+            let mut product: Vec<Vec<&Rule>> = vec![Vec::new()];
             for factor in rules.iter().map(list_alternatives) {
                 if product.len() * factor.len() > ALTERNATIVES_MAX {
                     return vec![vec![rule]];
+                }
+                if let [only] = factor.as_slice() {
+                    product.iter_mut().for_each(|conditions| conditions.extend_from_slice(only));
+                    continue;
                 }
                 product = product.iter().flat_map(|left| factor.iter().map(move |right| [left.as_slice(), right].concat())).collect();
             }

@@ -5,13 +5,17 @@
 
 use super::{auth_servers::AuthServers, service::LabeledService};
 use crate::{
+    budget::size::Footprint,
     grants::{advise_grant, defined_name},
     labels::{MiddlewareDefinition, Report},
     middleware::Middleware,
     spelling::suggestion,
 };
 use std::collections::BTreeMap;
-use swarm_types::access::{Grant, GrantKind};
+use swarm_types::{
+    ServiceId,
+    access::{Grant, GrantKind},
+};
 
 /// A route with more references is closed. The limit also ends a chain that contains itself.
 const REFERENCES_MAX: usize = 64;
@@ -19,6 +23,15 @@ const REFERENCES_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct MiddlewareIndex<'a> {
     by_name: BTreeMap<String, SharedMiddleware<'a>>,
+    /// By the defining service and the name. Each definition is measured once, however many routes name it.
+    footprints: BTreeMap<(ServiceId, String), Footprint>,
+}
+
+/// The middlewares of a router, before they are copied.
+#[derive(Default)]
+pub(super) struct ResolvedMiddlewares<'a> {
+    pub(super) steps: Vec<&'a Middleware>,
+    pub(super) footprint: Footprint,
 }
 
 struct SharedMiddleware<'a> {
@@ -48,6 +61,9 @@ impl<'a> MiddlewareIndex<'a> {
             if let (MiddlewareDefinition::Unusable(reason), None) = (definition, &service.error) {
                 report.warn(format!("the middleware {name} closes its routes: {reason}"));
             }
+            if let MiddlewareDefinition::Steps(steps) = definition {
+                self.footprints.insert((service.id, name.clone()), steps.iter().map(Footprint::of_middleware).sum());
+            }
             let shared =
                 self.by_name.entry(service.qualify(name)).or_insert(SharedMiddleware { owner: service, definition, conflict: None });
             if shared.definition != definition {
@@ -64,14 +80,21 @@ impl<'a> MiddlewareIndex<'a> {
     }
 
     /// The error is the reason why the route is closed.
-    pub(super) fn resolve(&self, references: &[&'a str], service: &'a LabeledService<'a>) -> Result<Vec<Middleware>, String> {
-        let mut pending: Vec<_> = references.iter().rev().map(|reference| (*reference, service)).collect();
-        let mut resolved = Vec::new();
+    pub(super) fn resolve(&self, references: &[&'a str], service: &'a LabeledService<'a>) -> Result<ResolvedMiddlewares<'a>, String> {
+        let mut pending: Vec<_> = references.iter().take(REFERENCES_MAX + 1).rev().map(|reference| (*reference, service)).collect();
+        let mut resolved = ResolvedMiddlewares::default();
         for _ in 0..=REFERENCES_MAX {
             let Some((reference, referrer)) = pending.pop() else { return Ok(resolved) };
             match self.find(reference, referrer).map_err(|reason| referrer.disclose(reason))? {
-                (_, MiddlewareDefinition::Steps(steps)) => resolved.extend_from_slice(steps),
-                (owner, MiddlewareDefinition::Chain(members)) => pending.extend(members.iter().rev().map(|member| (*member, owner))),
+                (owner, MiddlewareDefinition::Steps(steps)) => {
+                    let name = defined_name(reference).expect("a reference with a definition has a name");
+                    resolved.steps.extend(steps);
+                    // Resolving a reference takes time for each router, even if it adds no step.
+                    resolved.footprint = resolved.footprint + Footprint::of_texts([&name]) + self.footprints[&(owner.id, name)];
+                }
+                (owner, MiddlewareDefinition::Chain(members)) => {
+                    pending.extend(members.iter().take(REFERENCES_MAX).rev().map(|member| (*member, owner)))
+                }
                 (owner, MiddlewareDefinition::Unusable(reason)) => return Err(owner.disclose(reason.clone())),
             }
         }

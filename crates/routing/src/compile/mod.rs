@@ -5,6 +5,7 @@
 mod restriction;
 mod service;
 
+mod allocation;
 mod auth_servers;
 mod claims;
 mod middlewares;
@@ -12,22 +13,43 @@ mod pools;
 mod web_ui;
 
 use crate::{
+    budget::{BudgetOwner, Excess, Limit, STACK_BYTES_MAX, StackUsage},
     labels::{Problem, Report, Router, redirect_to_https},
-    middleware::Middleware,
     route::{Route, RouteKind},
 };
+use allocation::{Allocation, allocate_table};
 use auth_servers::AuthServers;
 use claims::{Claimant, Claims};
-use middlewares::{MiddlewareIndex, resolve_auth_servers};
+use middlewares::{MiddlewareIndex, ResolvedMiddlewares, resolve_auth_servers};
 use pools::{Pool, PoolIndex, pool_name};
 pub use restriction::{HIDDEN_NAME, StackBoundaries};
-use service::LabeledService;
-use swarm_types::{ProxySpec, ServiceId, ServiceSpec};
+use service::{LabeledService, stack_of};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_types::{ProxySpec, ServiceId, ServiceSpec, Severity};
+
+const TABLE_FULL: &str = "the routes of the stack exceed its share of the proxy's table";
+const GUARD_MISSING: &str = "a route that may guard its tasks does not fit the proxy's table";
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct RouteSet {
     pub routes: Vec<Route>,
     pub problems: Vec<Problem>,
+    usage: BTreeMap<BudgetOwner, StackUsage>,
+}
+
+impl RouteSet {
+    /// Returns the reasons why admission refuses a change to these routes. A stack that is beyond a limit may stay there, or use less.
+    ///
+    /// `compile_former` returns the routes before the change. It runs only if a limit is exceeded.
+    pub fn list_new_excesses(&self, compile_former: impl FnOnce() -> Self) -> Vec<Excess> {
+        let table_bytes = self.usage.values().map(|usage| usage.amount(Limit::Bytes).min(STACK_BYTES_MAX)).sum();
+        let mut excesses = Vec::from_iter(self.usage.iter().flat_map(|(owner, usage)| usage.list_excesses(owner, table_bytes)));
+        if !excesses.is_empty() {
+            let former = compile_former().usage;
+            excesses.retain(|excess| former.get(&excess.owner).is_none_or(|usage| usage.amount(excess.limit) < excess.amount));
+        }
+        excesses
+    }
 }
 
 /// Takes all services of the cluster, because `forwardauth` may name one without labels. An earlier service wins a conflict.
@@ -39,26 +61,32 @@ pub fn compile(services: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec) -> Rou
 /// Like [`compile`], for a cluster with users.
 #[must_use]
 pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &ProxySpec, boundaries: StackBoundaries<'a>) -> RouteSet {
-    let (mut labeled, mut reports): (Vec<_>, Vec<_>) =
-        services.iter().filter_map(|&(id, spec)| LabeledService::read(id, spec, proxy, boundaries)).unzip();
+    let (mut labeled, mut reports) = LabeledService::read_all(services, proxy, boundaries);
     let auth_servers = AuthServers::new(services, boundaries);
     for service in &mut labeled {
         resolve_auth_servers(service, &auth_servers);
     }
-    let mut resolver = Resolver { proxy, middlewares: MiddlewareIndex::default(), pools: PoolIndex::default() };
+    let mut resolver = Resolver { proxy, middlewares: MiddlewareIndex::default(), pools: PoolIndex::default(), unguarded: BTreeSet::new() };
     for (service, report) in labeled.iter().zip(&mut reports) {
         resolver.middlewares.insert(service, report);
         resolver.pools.insert(service, report);
     }
+    let Allocation { usage, open_routers, unguarded } = allocate_table(&labeled, &resolver);
+    resolver.unguarded = unguarded;
     let mut claims = Claims::default();
     let mut unclaimed = Vec::new();
-    let mut problems = Vec::new();
-    for (service, mut report) in labeled.iter().zip(reports) {
-        if service.definitions.routers.is_empty() && service.error.is_none() {
+    // A full table is no fault of a stored stack, so only the fixed limits cause a warning.
+    let excesses = usage.iter().flat_map(|(owner, usage)| usage.list_excesses(owner, 0));
+    let mut problems =
+        Vec::from_iter(excesses.map(|Excess { service, message, .. }| Problem { service, severity: Severity::Warning, message }));
+    for ((service, mut report), open_routers) in labeled.iter().zip(reports).zip(open_routers) {
+        if open_routers.is_none() {
+            report.error(format!("the service has no routes, because {TABLE_FULL}"));
+        } else if service.definitions.routers.is_empty() && service.error.is_none() {
             resolver.pools.check_unrouted(service, &mut report);
         }
-        for router in &service.definitions.routers {
-            for route in resolver.build_routes(router, service, &mut report) {
+        for (router, fits) in service.definitions.routers.iter().zip(open_routers.unwrap_or_default()) {
+            for route in resolver.build_routes(router, service, fits, &mut report) {
                 if router.claims_requests {
                     let pool = pool_name(router, service).map(|name| service.qualify(&name));
                     let shown_name = service.shown_name.to_owned();
@@ -70,25 +98,27 @@ pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &
         }
         problems.extend(report.into_problems(service.id));
     }
-    RouteSet { routes: claims.into_routes().chain(unclaimed).collect(), problems }
+    RouteSet { routes: claims.into_routes().chain(unclaimed).collect(), problems, usage }
 }
 
 struct Resolver<'a> {
     proxy: &'a ProxySpec,
     middlewares: MiddlewareIndex<'a>,
     pools: PoolIndex<'a>,
+    /// See [`Allocation::unguarded`].
+    unguarded: BTreeSet<ServiceId>,
 }
 
 impl<'a> Resolver<'a> {
-    fn build_routes(&self, router: &Router<'a>, service: &'a LabeledService<'a>, report: &mut Report) -> Vec<Route> {
-        let resolved = self.resolve_references(router, service, report);
+    fn build_routes(&self, router: &Router<'a>, service: &'a LabeledService<'a>, fits: bool, report: &mut Report) -> Vec<Route> {
+        let resolved = if fits { self.resolve_references(router, service, report) } else { Err(TABLE_FULL.to_owned()) };
         let closed = resolved.as_ref().err().cloned();
         if let Some(reason) = closed.as_ref().filter(|_| closed != report.first_error()) {
             report.warn(format!("the route {} is closed and answers 503: {reason}", router.rule_text));
         }
         let (pool, middlewares) = resolved.unwrap_or_default();
         // The routes cannot tell how an auth server or a pattern treats another spelling of a path.
-        let keeps_path = service.keeps_path && !middlewares.iter().any(Middleware::reads_path);
+        let keeps_path = service.keeps_path && !middlewares.steps.iter().any(|step| step.reads_path());
         if service.keeps_path && !keeps_path {
             report.warn(format!(
                 "swarm.route.keep-path has no effect on the route {}, because a middleware reads its path",
@@ -107,12 +137,13 @@ impl<'a> Resolver<'a> {
                 name: if index == 0 { name.clone() } else { format!("http/{name}") },
                 service: service.id,
                 service_name: service.spec.name.clone(),
+                stack: stack_of(service.spec).cloned(),
                 kind,
                 rule: router.rule.clone(),
                 rule_text: router.rule_text.clone(),
                 priority: router.priority,
                 tls_domains: router.tls_domains.clone(),
-                middlewares: redirect.into_iter().chain(middlewares.iter().cloned()).collect(),
+                middlewares: redirect.into_iter().chain(middlewares.steps.iter().copied().cloned()).collect(),
                 backends: pool.backends.clone(),
                 protocol: pool.options.protocol,
                 passes_host: pool.options.passes_host,
@@ -131,10 +162,14 @@ impl<'a> Resolver<'a> {
         router: &Router<'a>,
         service: &'a LabeledService<'a>,
         report: &mut Report,
-    ) -> Result<(Pool, Vec<Middleware>), String> {
+    ) -> Result<(Pool, ResolvedMiddlewares<'a>), String> {
         if let Some(reason) = service.error.as_ref().or(router.defect.as_ref()) {
             return Err(reason.clone());
         }
-        Ok((self.pools.resolve(router, service, report)?, self.middlewares.resolve(&router.middlewares, service)?))
+        let pool = self.pools.resolve(router, service, report)?;
+        if pool.backends.iter().any(|backend| self.unguarded.contains(&backend.service)) {
+            return Err(GUARD_MISSING.to_owned());
+        }
+        Ok((pool, self.middlewares.resolve(&router.middlewares, service)?))
     }
 }

@@ -3,14 +3,17 @@
 use super::service::{LabeledService, check_reachable, exclusive_network, stack_of};
 use crate::{
     grants::{advise_grant, defined_name, is_label_granted, pool_grant},
-    labels::{LoadBalancer, PoolOptions, Report, Router, Target},
+    labels::{LoadBalancer, PoolOptions, Report, Router, Target, defined_objects},
     route::Backend,
     spelling::suggestion,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_types::ServiceId;
 
 /// The target of a router that only redirects.
 const NO_TARGET: &str = "noop@internal";
+/// Bounds the comparisons for each router with an unknown target.
+const SUGGESTIONS_MAX: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Pool {
@@ -94,6 +97,20 @@ impl<'a> PoolIndex<'a> {
         result.inspect_err(|reason| report.error(reason.clone()))
     }
 
+    /// Returns the services that the routers of `service` may guard. It needs only the text of the labels.
+    pub(super) fn list_guarded_backends(&self, service: &LabeledService<'_>) -> BTreeSet<ServiceId> {
+        let labels = &service.spec.labels;
+        let with_suffix = |suffix: &'static str| labels.iter().filter(move |(label, _)| label.to_ascii_lowercase().ends_with(suffix));
+        if with_suffix(".middlewares").next().is_none() {
+            return BTreeSet::new();
+        }
+        let own = defined_objects(labels).filter_map(|object| object.strip_prefix("traefik.http.services.").map(str::to_owned));
+        let names = BTreeSet::from_iter(own.chain(with_suffix(".service").filter_map(|(_, reference)| defined_name(reference.trim()))));
+        // A name that does not resolve has no backend.
+        let pools = names.iter().filter_map(|name| self.collect_pool(name, service).ok());
+        pools.flat_map(|pool| pool.backends).map(|backend| backend.service).chain([service.id]).collect()
+    }
+
     /// The referrer's own definition sets the options. Without one, the oldest usable definition does.
     fn collect_pool(&self, name: &str, referrer: &LabeledService<'_>) -> Result<Pool, String> {
         let inside = self.members.get(&referrer.qualify(name));
@@ -105,7 +122,7 @@ impl<'a> PoolIndex<'a> {
         }
         let members = inside.or_else(|| self.members.get(name)).map(Vec::as_slice).unwrap_or_default();
         let Some(leading) = members.iter().min_by_key(|member| (member.service.id != referrer.id, member.load_balancer.is_err())) else {
-            let own_names = referrer.definitions.load_balancers.keys().map(String::as_str);
+            let own_names = referrer.definitions.load_balancers.keys().map(String::as_str).take(SUGGESTIONS_MAX);
             return Err(format!("no service defines traefik.http.services.{name} yet{}", suggestion(name, own_names)));
         };
         let options = leading.load_balancer.clone().map_err(|reason| leading.service.disclose(reason))?.options.clone();

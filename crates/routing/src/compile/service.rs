@@ -1,8 +1,16 @@
 //! Holds a service together with the definitions in its labels.
 
 use super::restriction::{HIDDEN_NAME, StackBoundaries, confine};
-use crate::labels::{Definitions, Report, RouteLabels, has_routing_labels, is_traefik_label, read_route_labels, read_traefik_labels};
+use crate::budget::{BudgetOwner, STACK_BYTES_MAX, select_fitting};
+use crate::labels::{
+    Definitions, Report, RouteLabels, has_routing_labels, is_traefik_label, measure_labels, read_route_labels, read_traefik_labels,
+};
 use swarm_types::{ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec, access::StackPolicy};
+
+/// Each compilation reads all labels. The largest services of a stack with more are not read, and have no routes.
+const READ_BYTES_MAX: usize = 2 * STACK_BYTES_MAX;
+/// More ports close the routes of a service, because the table and the firewalls list them for each task.
+const STORED_PORTS_MAX: usize = 256;
 
 pub(super) struct LabeledService<'a> {
     pub(super) id: ServiceId,
@@ -11,6 +19,10 @@ pub(super) struct LabeledService<'a> {
     pub(super) shown_name: &'a str,
     /// Present if the stack is restricted.
     pub(super) policy: Option<&'a StackPolicy>,
+    pub(super) owner: BudgetOwner,
+    pub(super) label_bytes: usize,
+    /// False leaves `definitions` empty.
+    pub(super) is_read: bool,
     pub(super) definitions: Definitions<'a>,
     pub(super) keeps_path: bool,
     /// An error in the labels closes all routes of the service, because the label may be meant to guard any of them.
@@ -18,8 +30,22 @@ pub(super) struct LabeledService<'a> {
 }
 
 impl<'a> LabeledService<'a> {
-    /// Returns `None` if the labels of the service do not concern the proxy.
-    pub(super) fn read(id: ServiceId, spec: &'a ServiceSpec, proxy: &ProxySpec, boundaries: StackBoundaries<'a>) -> Option<(Self, Report)> {
+    /// Omits the services whose labels do not concern the proxy.
+    pub(super) fn read_all(
+        specs: &[(ServiceId, &'a ServiceSpec)],
+        proxy: &ProxySpec,
+        boundaries: StackBoundaries<'a>,
+    ) -> (Vec<Self>, Vec<Report>) {
+        let (mut services, mut reports): (Vec<_>, Vec<_>) = specs.iter().filter_map(|&(id, spec)| Self::new(id, spec, boundaries)).unzip();
+        let fits =
+            select_fitting(&Vec::from_iter(services.iter().map(|service| (&service.owner, service.label_bytes))), |_| READ_BYTES_MAX);
+        for ((service, report), _) in services.iter_mut().zip(&mut reports).zip(fits).filter(|(_, fits)| *fits) {
+            service.read_labels(proxy, report);
+        }
+        (services, reports)
+    }
+
+    fn new(id: ServiceId, spec: &'a ServiceSpec, boundaries: StackBoundaries<'a>) -> Option<(Self, Report)> {
         let mut report = Report::default();
         let mut container_labels = spec.task_template.container_spec.iter().flat_map(|container| container.labels.keys());
         if container_labels.any(|name| is_traefik_label(name) && !spec.labels.contains_key(name)) {
@@ -30,15 +56,34 @@ impl<'a> LabeledService<'a> {
         } else if !has_routing_labels(&spec.labels) {
             return None;
         }
-        let mut definitions = read_traefik_labels(&spec.labels, proxy, &mut report);
-        let RouteLabels { routers, keeps_path } = read_route_labels(spec, &mut report);
-        definitions.routers.extend(routers);
-        let error = report.first_error();
-        let policy = (boundaries.restriction)(&spec.labels);
-        if let Some(policy) = policy {
-            confine(&mut definitions, policy, &mut report);
+        let service = Self {
+            id,
+            spec,
+            shown_name: boundaries.shown_name(spec),
+            policy: (boundaries.restriction)(&spec.labels),
+            owner: BudgetOwner::new(stack_of(spec), id),
+            label_bytes: measure_labels(&spec.labels),
+            is_read: false,
+            definitions: Definitions::default(),
+            keeps_path: false,
+            error: None,
+        };
+        Some((service, report))
+    }
+
+    fn read_labels(&mut self, proxy: &ProxySpec, report: &mut Report) {
+        self.is_read = true;
+        self.definitions = read_traefik_labels(&self.spec.labels, proxy, report);
+        let RouteLabels { routers, keeps_path } = read_route_labels(self.spec, report);
+        self.definitions.routers.extend(routers);
+        self.keeps_path = keeps_path;
+        if self.definitions.count_ports() > STORED_PORTS_MAX {
+            report.error(format!("the routes lead to more than {STORED_PORTS_MAX} ports of the service"));
         }
-        Some((Self { id, spec, shown_name: boundaries.shown_name(spec), policy, definitions, keeps_path, error }, report))
+        self.error = report.first_error();
+        if let Some(policy) = self.policy {
+            confine(&mut self.definitions, policy, report);
+        }
     }
 
     /// Returns the key of a middleware or a load balancer in the whole cluster. A name in a label has no `@`.

@@ -22,6 +22,7 @@ impl RouteSet {
             name: NAME.to_owned(),
             service: ServiceId::from_random(*b"the web UI route"),
             service_name: NAME.to_owned(),
+            stack: None,
             kind: RouteKind::Https,
             rule: Rule::Host(host.to_owned()),
             rule_text: host.to_owned(),

@@ -25,8 +25,21 @@ pub use swarm_route::{InvalidRouteLabel, check_route_labels};
 pub(crate) use swarm_route::{RouteLabels, read_route_labels};
 pub(crate) use traefik::{Definitions, is_traefik_label, read_traefik_labels};
 
+/// Each item of a list becomes a value in memory.
+const LIST_ITEM_BYTES: usize = 128;
+/// Only a count such as `{500}` makes a regular expression much slower to check than to read.
+const REPETITION_BYTES: usize = 2048;
+
 /// Whether a service has a label of `swarm.route` or of Traefik.
 #[must_use]
 pub fn has_routing_labels(labels: &swarm_types::Labels) -> bool {
     labels.keys().any(|name| swarm_route::is_route_label(name) || is_traefik_label(name))
+}
+
+/// Returns the size that reading the routing labels costs a stack. It parses none of them.
+pub(crate) fn measure_labels(labels: &swarm_types::Labels) -> usize {
+    let measure = |(name, value): (&String, &String)| {
+        name.len() + value.len() + value.split(',').count() * LIST_ITEM_BYTES + value.matches('{').count() * REPETITION_BYTES
+    };
+    labels.iter().filter(|(name, _)| swarm_route::is_route_label(name) || is_traefik_label(name)).map(measure).sum()
 }

@@ -1,6 +1,6 @@
 //! Collects the problems in the labels of a service.
 
-use swarm_types::{ServiceId, Severity};
+use swarm_types::{ServiceId, Severity, limits::truncate_status_text};
 
 /// Further problems of one severity and one service are dropped, so the messages stay readable.
 const MESSAGES_MAX: usize = 32;
@@ -38,7 +38,8 @@ impl Report {
     }
 }
 
-fn add_message(messages: &mut Vec<String>, message: String) {
+fn add_message(messages: &mut Vec<String>, mut message: String) {
+    truncate_status_text(&mut message);
     if messages.len() < MESSAGES_MAX && !messages.contains(&message) {
         messages.push(message);
     }

@@ -11,6 +11,7 @@ use crate::{
     rule_parser::{parse_rule, salvage_hosts},
     spelling::similar_word,
 };
+use std::rc::Rc;
 
 /// The usual names of Traefik's entry points for the ports 80 and 443, without `-` and `_`.
 const HTTP_ENTRY_POINTS: &[&str] = &["web", "http", "insecure", "webinsecure", "unsecure", "webhttp"];
@@ -27,7 +28,7 @@ pub(crate) struct Router<'a> {
     /// False if the rule is a guess or is meant for another port. Such a router conflicts with no other.
     pub(crate) claims_requests: bool,
     pub(crate) tls_domains: Vec<String>,
-    pub(crate) middlewares: Vec<&'a str>,
+    pub(crate) middlewares: Rc<[&'a str]>,
     pub(crate) target: Target<'a>,
     pub(crate) defect: Option<String>,
 }
@@ -71,7 +72,7 @@ pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>) -> Option<
         rule_text: parsed_rule.as_ref().and_then(Rule::host_and_path).unwrap_or_else(|| text.replace(char::is_control, " ")),
         rule: parsed_rule.unwrap_or_else(|| salvage_hosts(text)),
         tls_domains,
-        middlewares,
+        middlewares: middlewares.into(),
         target,
         defect,
     })

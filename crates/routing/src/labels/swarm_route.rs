@@ -12,7 +12,10 @@ use crate::{
     route_spec::RouteSpec,
     rule::Rule,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 use swarm_types::{Labels, PortProtocol, ROUTE_LABEL, ServiceSpec};
 
 const DEFAULT_PORT: u16 = 80;
@@ -66,7 +69,7 @@ fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, r
     }
     let mut fields = Fields::new(own, report);
     let routes = read_routes(&mut fields);
-    let middlewares = fields.words("middlewares");
+    let middlewares: Rc<[_]> = fields.words("middlewares").into();
     let cookie =
         || StickyCookie { name: default_cookie_name(service_name), attributes: "; Path=/; HttpOnly; Secure; SameSite=Lax".to_owned() };
     let options = PoolOptions {
@@ -75,7 +78,8 @@ fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, r
         sticky_cookie: fields.flag("sticky").then(cookie),
     };
     let keeps_path = fields.flag("keep-path");
-    let defect = fields.finish();
+    // Each defect is also an error, which closes all routes of the service.
+    fields.finish();
     let to_router = |(name, route): (String, RouteSpec)| Router {
         rule_text: name.clone(),
         name,
@@ -84,9 +88,9 @@ fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, r
         has_explicit_priority: false,
         claims_requests: true,
         tls_domains: Vec::new(),
-        middlewares: middlewares.clone(),
+        middlewares: Rc::clone(&middlewares),
         target: Target::Port(route.port.unwrap_or(default_port), options.clone()),
-        defect: defect.clone(),
+        defect: None,
         rule: match route.path.as_str() {
             "" => Rule::Host(route.host),
             path => Rule::All(vec![Rule::Host(route.host), Rule::PathSegments(comparable_path(path).into_owned())]),

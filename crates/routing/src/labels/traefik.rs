@@ -5,10 +5,10 @@ use super::{
     load_balancer::{LoadBalancer, read_load_balancer},
     middlewares::{MiddlewareDefinition, read_middleware},
     report::Report,
-    router::{Router, read_router},
+    router::{Router, Target, read_router},
 };
 use crate::spelling::{similar_word, suggestion};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{Labels, ProxySpec};
 
 const PREFIX: &str = "traefik.";
@@ -23,6 +23,14 @@ pub(crate) struct Definitions<'a> {
     pub(crate) routers: Vec<Router<'a>>,
     pub(crate) load_balancers: BTreeMap<String, Result<LoadBalancer, String>>,
     pub(crate) middlewares: BTreeMap<String, MiddlewareDefinition<'a>>,
+}
+
+impl Definitions<'_> {
+    /// Counts the ports of the service's own tasks.
+    pub(crate) fn count_ports(&self) -> usize {
+        let direct = self.routers.iter().filter_map(|router| if let Target::Port(port, _) = router.target { Some(port) } else { None });
+        BTreeSet::from_iter(direct.chain(self.load_balancers.values().flatten().map(|load_balancer| load_balancer.port))).len()
+    }
 }
 
 pub(crate) fn is_traefik_label(name: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Builds services from text.
 
 use std::sync::Arc;
-use swarm_routing::{RequestHead, Route, RouteSet, RouteTable, compile, normalize_host, normalize_path};
+use swarm_routing::{RequestHead, Route, RouteSet, RouteTable, WorkMeter, compile, normalize_host, normalize_path};
 use swarm_types::{NetworkAttachmentConfig, ProxySpec, ServiceId, ServiceSpec};
 
 /// Semicolons separate the labels. `r.`, `s.` and `m.` stand for the prefixes of Traefik's routers, services and middlewares.
@@ -58,5 +58,6 @@ pub(crate) fn with_request<T>(url: &str, read: impl FnOnce(&RequestHead<'_>) -> 
     let location = url.trim_start_matches("http://");
     let (host, path) = location.split_at(location.find('/').unwrap_or(location.len()));
     let (parts, ()) = http::Request::get(&*normalize_path(path)).body(()).unwrap().into_parts();
-    read(&RequestHead { is_tls: location == url, host: &normalize_host(host), client: [192, 0, 2, 1].into(), parts: &parts })
+    let meter = &WorkMeter::new(usize::MAX);
+    read(&RequestHead { is_tls: location == url, host: &normalize_host(host), client: [192, 0, 2, 1].into(), parts: &parts, meter })
 }

@@ -1,6 +1,8 @@
 //! Tests the crate from labels to the route of a request. `crates/proxy/tests` compares the results with those of Traefik.
 
 #[cfg(test)]
+mod budget;
+#[cfg(test)]
 mod cluster;
 #[cfg(test)]
 mod labels;

@@ -62,6 +62,7 @@ impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
         if let Some(admission) = Admission::of(view, &self.spec.labels, None)? {
             admission.admit_payload(K::GRANT, &self.spec, &check_certificate::<K>(&self.spec.labels, &self.spec.data)?)?;
         }
+        check_certificate_size::<K>(&view.state, &self.spec, &self.spec.data)?;
         match K::named(&view.state, &self.spec.name) {
             Some(_) => Err(ApiError::already_exists(format!("{} {} already exists", K::NOUN, self.spec.name))),
             None => Ok(()),
@@ -126,7 +127,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         Ok(PayloadObject::clone(object))
     }
 
-    fn check(&self, _: &Context, _: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {
+    fn check(&self, _: &Context, state: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {
         if self.spec.name != object.spec.name {
             return Err(ApiError::invalid_argument("only updates to Labels are allowed"));
         }
@@ -138,7 +139,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
                 return Err(ApiError::TemplatingChange(K::NOUN));
             }
         }
-        check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
+        check_certificate_size::<K>(state, &self.spec, new_data.unwrap_or(&object.spec.data))?;
         if self.version == object.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
     }
 
@@ -155,6 +156,11 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         plan.changes.insert(0, Change::update(K::into_object(Arc::new(object))));
         Ok(plan)
     }
+}
+
+fn check_certificate_size<K: PayloadKind>(state: &State, spec: &PayloadSpec, data: &Payload) -> ApiResult<()> {
+    let names = check_certificate::<K>(&spec.labels, data)?.len();
+    crate::routes::check_secret_size(state, &spec.name, &spec.labels, data.bytes(), names).map_err(|reason| ApiError::Routes(vec![reason]))
 }
 
 /// Returns the names for which the proxy would use the data.

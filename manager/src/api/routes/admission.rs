@@ -5,7 +5,7 @@
 use crate::api::{ApiError, status::ApiResult};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
-use swarm_routing::{Route, RouteSet, check_route_labels, has_routing_labels};
+use swarm_routing::{Excess, Route, RouteSet, check_route_labels, has_routing_labels};
 use swarm_state::{Guard, Service, State, Table};
 use swarm_types::{NetworkId, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, ServiceId, ServiceSpec, Severity};
 
@@ -32,10 +32,17 @@ fn stored_specs(state: &State, ids: impl Iterator<Item = ServiceId>) -> Vec<(Ser
 }
 
 fn list_new_errors(view: &View, base: &State, specs: &[(ServiceId, &ServiceSpec)], ignored: &BTreeSet<ServiceId>) -> ErrorsByService {
-    let mut errors = list_errors(view, specs, ignored);
+    let compiled = compile_written(view, specs, ignored);
+    let before = View { state: base.clone(), principal: view.principal.clone() };
+    let former_specs = stored_specs(base, specs.iter().map(|(id, _)| *id));
+    let compile_former = || base.proxy().map(|proxy| compile_with(&before, proxy, &former_specs, &BTreeSet::new())).unwrap_or_default();
+    let refusals = assign_excesses(view, specs, compiled.list_new_excesses(compile_former));
+    if !refusals.is_empty() {
+        return refusals;
+    }
+    let mut errors = list_errors(&view.state, specs, &compiled);
     if !errors.is_empty() {
-        let before = View { state: base.clone(), principal: view.principal.clone() };
-        for (id, stored) in list_errors(&before, &stored_specs(base, specs.iter().map(|(id, _)| *id)), ignored) {
+        for (id, stored) in list_errors(base, &former_specs, &compile_written(&before, &former_specs, ignored)) {
             errors.entry(id).or_default().retain(|error| !stored.contains(error));
         }
     }
@@ -43,13 +50,31 @@ fn list_new_errors(view: &View, base: &State, specs: &[(ServiceId, &ServiceSpec)
     errors
 }
 
-fn list_errors(view: &View, specs: &[(ServiceId, &ServiceSpec)], ignored: &BTreeSet<ServiceId>) -> ErrorsByService {
-    let state = &view.state;
+/// Returns no routes if none of the specs has a routing label.
+fn compile_written(view: &View, specs: &[(ServiceId, &ServiceSpec)], ignored: &BTreeSet<ServiceId>) -> RouteSet {
+    let proxy = view.state.proxy().filter(|_| specs.iter().any(|(_, spec)| has_routing_labels(&spec.labels)));
+    proxy.map(|proxy| compile_with(view, proxy, specs, ignored)).unwrap_or_default()
+}
+
+/// The first written service with routing labels also gets the excesses of the other services, which may use its middlewares.
+fn assign_excesses(view: &View, specs: &[(ServiceId, &ServiceSpec)], excesses: Vec<Excess>) -> ErrorsByService {
+    let mut errors = ErrorsByService::new();
+    for Excess { service, message, .. } in excesses {
+        if specs.iter().any(|(id, _)| *id == service) {
+            errors.entry(service).or_default().push(message);
+        } else if let Some(other) = view.state.service(service).filter(|other| view.shows_service(other))
+            && let Some((first, _)) = specs.iter().find(|(_, spec)| has_routing_labels(&spec.labels))
+        {
+            errors.entry(*first).or_default().push(format!("{message} (see the service {})", other.current.spec.name));
+        }
+    }
+    errors
+}
+
+fn list_errors(state: &State, specs: &[(ServiceId, &ServiceSpec)], compiled: &RouteSet) -> ErrorsByService {
     let Some(proxy) = state.proxy() else {
         return specs.iter().filter_map(|(id, spec)| Some((*id, vec![check_route_labels(&spec.labels).err()?.to_string()]))).collect();
     };
-    let has_routes = specs.iter().any(|(_, spec)| has_routing_labels(&spec.labels));
-    let compiled = if has_routes { compile_with(view, proxy, specs, ignored) } else { RouteSet::default() };
     let backends: BTreeSet<_> = compiled.routes.iter().flat_map(Route::all_backends).map(|backend| backend.service).collect();
     let check = |&(id, spec): &(ServiceId, &ServiceSpec)| {
         let taken = find_proxy_port(proxy, spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports));

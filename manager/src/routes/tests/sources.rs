@@ -60,6 +60,7 @@ fn a_removed_route_leaves_only_the_names_of_its_secret() {
     let mut world = World::with_routes(SHOP);
     add_secret(&mut world, "wild", "*.example.com", 0);
     world.run(DAY, &ISSUED);
+    assert_eq!(served_names(&world), ["", "*.example.com"]);
     world.remove("shop");
     world.run(DAY, &ISSUED);
     assert_eq!(served_names(&world), ["", "*.example.com"]);
@@ -152,4 +153,34 @@ fn the_secret_of_a_restricted_stack_serves_only_granted_hosts() {
     world.commit(vec![Change::create(Object::StackPolicy(policy.into()))]);
     world.run(MINUTE, &ISSUED);
     assert_eq!([world.describe("a.lan"), world.describe("b.lan")], ["secret a.lan", "cluster-ca"]);
+}
+
+#[test]
+fn a_secret_counts_once_for_each_name() {
+    let mut world = World::with_routes(SHOP);
+    add_secret(&mut world, "small", SHOP, 0);
+    world.run(MINUTE, &ISSUED);
+    let mut large = Secret::clone(world.state.secrets().next().unwrap());
+    large.id = SecretId::from_random([7; 16]);
+    large.spec.name = "large".into();
+    large.spec.labels.insert(STACK_LABEL.into(), "bank".into());
+    large.spec.data = [large.spec.data.bytes(), &[b'\n'; 60_000]].concat().into();
+    let check = |state: &State, names| crate::routes::check_secret_size(state, "large", &large.spec.labels, large.spec.data.bytes(), names);
+    assert!(check(&world.state, 50).is_ok() && check(&world.state, 300).is_err());
+    world.commit(vec![Change::create(Object::Secret(large.clone().into()))]);
+    for number in 0..300_u128 {
+        let certificate = Certificate::new(swarm_types::CertificateId::from_random(number.to_be_bytes()), format!("{number}.test"));
+        world.commit(vec![Change::create(Object::Certificate(Certificate { secret: Some(large.id), ..certificate }.into()))]);
+    }
+    assert_eq!(served_names(&world), ["", SHOP]);
+    assert!(check(&world.state, 300).is_ok(), "a renewal passes");
+}
+
+#[test]
+fn the_certificates_of_removed_routes_do_not_accumulate() {
+    let mut world = World::with_routes(&Vec::from_iter((0..300).map(|number| format!("h{number}.internal"))).join(","));
+    world.run(MINUTE, &ISSUED);
+    world.remove("shop");
+    world.run(MINUTE, &ISSUED);
+    assert!(world.state.certificates().count() <= 257);
 }

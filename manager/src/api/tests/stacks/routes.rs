@@ -5,11 +5,15 @@ use swarm_routing::{Middleware, Route};
 
 pub(super) async fn shop_with_proxy() -> (World, Client) {
     let (world, deployer) = shop().await;
+    turn_proxy_on(&world).await;
+    grant(&world, "--host shop.test").await;
+    (world, deployer)
+}
+
+async fn turn_proxy_on(world: &World) {
     let (_, swarm) = world.get("/swarm").await;
     let spec = with(swarm["Spec"].clone(), "/Proxy/Enabled", json!(true));
     allowed(world.post(&format!("/swarm/update?version={}", swarm["Version"]["Index"]), &spec).await);
-    grant(&world, "--host shop.test").await;
-    (world, deployer)
 }
 
 /// The router and the load balancer have the name `web`. The keys of `labels` start after `traefik.http.`.
@@ -112,4 +116,39 @@ async fn a_certificate_needs_its_hosts() {
     let renewed = with(labeled, "/Data", json!(swarm_types::Payload::from((other.chain + &other.key).into_bytes())));
     denied(deployer.post(&path, &renewed).await, "--host b.test");
     assert_eq!(world.post(&path, &with(renewed, "/Data", json!("AAAA"))).await.0, StatusCode::BAD_REQUEST);
+}
+
+/// Each path sets a header of 20 KB `references` times.
+fn with_large_routes(name: &str, paths: usize, references: usize) -> Value {
+    let routes = Vec::from_iter((0..paths).map(|path| format!("shop.test/{name}/{path}"))).join(",");
+    let labels = [
+        ("swarm.route", routes),
+        ("swarm.route.middlewares", "shop_h,".repeat(references)),
+        ("traefik.http.middlewares.shop_h.headers.customresponseheaders.x", "x".repeat(20_000)),
+    ];
+    labels.into_iter().fold(service(name), |spec, (label, value)| with(spec, &format!("/Labels/{label}"), json!(value)))
+}
+
+#[tokio::test]
+async fn the_stack_pays_for_its_expanded_routes_also_in_a_plan() {
+    const REFUSAL: &str = "the routes of the stack expand to";
+    let (_world, deployer) = shop_with_proxy().await;
+    assert!(message(&deployer.create(&with_large_routes("shop_x", 30, 60)).await.1).contains(REFUSAL));
+    let file = json!({"services": {"x": {"image": "web", "deploy": {"labels": with_large_routes("shop_x", 1000, 60)["Labels"]}}}});
+    let plan = plans::plan_of(&deployer, &plans::request_of(&deployer, &file.to_string()).await).await;
+    assert!(plan.errors.concat().contains(REFUSAL), "{:?}", plan.errors);
+    allowed(deployer.create(&with_large_routes("shop_x", 60, 1)).await);
+    let (_, body) = deployer.create(&with_large_routes("shop_y", 50, 1)).await;
+    assert!(message(&body).contains(REFUSAL) && message(&body).contains("see the service shop_x"), "{body}");
+}
+
+#[tokio::test]
+async fn stored_routes_beyond_the_limit_are_reported_and_their_service_scales() {
+    let (world, deployer) = shop().await;
+    grant(&world, "--host shop.test").await;
+    allowed(deployer.create(&with_large_routes("shop_x", 3, 60)).await);
+    turn_proxy_on(&world).await;
+    assert_eq!(route_of(&world, "shop_x").unwrap().closed, None);
+    assert!(deployer.get("/swarm/routes").await.1.to_string().contains("the limit is 4096 KiB"));
+    allowed(deployer.scale("shop_x", 2).await);
 }
