@@ -30,6 +30,12 @@ case " $* " in "  " | *" failover "* | *" create "* | *" idle "*)
 	;;
 esac
 
+case " $* " in *" neighbour "*)
+	PATH=$PATH:/usr/sbin
+	sh scripts/setup.sh bench-proxy
+	;;
+esac
+
 case " $* " in *" hosts "*)
 	PATH=$PATH:/usr/sbin
 	sh scripts/setup.sh systemd

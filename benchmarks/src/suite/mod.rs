@@ -29,6 +29,7 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     hollow::LARGEST,
     networks::tables::BENCHMARK,
     proxy::BENCHMARK,
+    proxy::neighbour::BENCHMARK,
     distance::BENCHMARK,
     web::BENCHMARK,
     services::deploy::BENCHMARK,

@@ -1,6 +1,7 @@
 //! Compares the reverse proxy with Traefik and HAProxy. Each round starts each proxy anew, with 1,000 routes and metrics.
 
 mod discovery;
+pub(super) mod neighbour;
 mod servers;
 pub(super) mod uploads;
 

@@ -17,7 +17,7 @@ use swarm_protocol::{
     proxy::{KeyedCertificate, ProxyConfig, Readiness, RoutedTask, ToProxy},
 };
 use swarm_testkit::{bin_dir, until};
-use swarm_types::{NetworkAttachmentConfig, NetworkId, NodeId, ProxySpec, ServiceId, ServiceSpec, TaskId};
+use swarm_types::{Labels, NetworkAttachmentConfig, NetworkId, NodeId, ProxySpec, ServiceId, ServiceSpec, TaskId};
 use tempfile::TempDir;
 
 const HOSTS: u128 = 500;
@@ -68,6 +68,8 @@ pub(super) struct Site {
     /// The address of its HTTPS port.
     pub traefik_address: Ipv4Addr,
     pub spec: ProxySpec,
+    /// The labels of a further service, which only our proxy serves.
+    pub neighbour: Option<Labels>,
     certificate: KeyedCertificate,
     client: Arc<rustls::ClientConfig>,
     directory: TempDir,
@@ -92,6 +94,7 @@ impl Site {
             task_port,
             traefik_address: Ipv4Addr::LOCALHOST,
             spec: ProxySpec::default(),
+            neighbour: None,
             certificate,
             client,
             directory,
@@ -103,6 +106,21 @@ impl Site {
         let response = format!("http-request return content-type text/plain string {}", "x".repeat(100));
         let config = format!("global\nnbthread 1\n{HAPROXY_DEFAULTS}\nfrontend task\nbind 127.0.0.1:{task_port}\n{response}\n");
         Server::spawn_haproxy(self.directory.path(), "task.cfg", &config)
+    }
+
+    /// Starts a task that accepts large heads, and has 100 KB of text at `/large`. Also returns its port.
+    pub(super) fn start_large_task(&self) -> Result<(Server, u16)> {
+        let port = (self.task_port + 1..30_000).find(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok()).context("no free port")?;
+        fs::write(
+            self.directory.path().join("large.txt"),
+            String::from_iter((0..20_000).map(|_| format!("{:04x} ", rand::random::<u16>()))),
+        )?;
+        let response = "http-request return content-type text/plain";
+        let config = format!(
+            "global\nnbthread 1\ntune.bufsize 131072\n{HAPROXY_DEFAULTS}\nfrontend task\nbind 127.0.0.1:{port}\n\
+            {response} file large.txt if {{ path /large }}\n{response} string x\n"
+        );
+        Ok((Server::spawn_haproxy(self.directory.path(), "large.cfg", &config)?, port))
     }
 
     /// Returns the open connection after a successful response.
@@ -176,8 +194,9 @@ impl Site {
         let mut config = ProxyConfig { spec: Arc::new(self.spec.clone()), ..ProxyConfig::default() };
         config.certificates.insert("*.bench.test".into(), Arc::new(self.certificate.clone()));
         let mut specs = Vec::new();
-        for (id, name) in names() {
-            let mut spec = ServiceSpec { labels: labels(&name, self.task_port).into_iter().collect(), name, ..ServiceSpec::default() };
+        let neighbour = self.neighbour.clone().map(|labels| (labels, HOSTS.to_be_bytes(), "neighbour".to_owned()));
+        for (labels, id, name) in names().map(|(id, name)| (labels(&name, self.task_port).into(), id, name)).chain(neighbour) {
+            let mut spec = ServiceSpec { labels, name, ..ServiceSpec::default() };
             spec.task_template.networks.push(NetworkAttachmentConfig { target: "front".into(), ..Default::default() });
             let task = RoutedTask {
                 service: ServiceId::from_random(id),
@@ -192,7 +211,7 @@ impl Site {
             config.tasks.insert(TaskId::from_random(id), Arc::new(task));
         }
         let compiled = swarm_routing::compile(&Vec::from_iter(specs.iter().map(|(id, spec)| (*id, spec))), &config.spec);
-        ensure!(compiled.routes.len() == 2 * specs.len(), "routes are missing: {:?}", compiled.problems);
+        ensure!(compiled.problems.is_empty(), "the routes have problems: {:?}", compiled.problems);
         config.routes = compiled.routes.into_iter().map(|route| (route.name.clone(), Arc::new(route))).collect();
         Ok(config)
     }
