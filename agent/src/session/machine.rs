@@ -17,6 +17,8 @@ const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
 /// Per message. Well below the size that managers accept.
 const REPORTS_BYTES_MAX: usize = NODE_MESSAGE_BYTES_MAX / 2;
+/// A status with this many ports fits into a message. It omits further ones.
+const STATUS_PORTS_MAX: usize = 20_000;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
@@ -143,6 +145,7 @@ impl SessionMachine {
             has_logs: services.has_logs,
             remote_access: Some(services.has_streams),
             has_images: services.has_images,
+            accepts_large_frames: true,
         };
         let machine =
             Self { phase: Phase::AwaitingWelcome, config_generation, batch: None, next_seq: 1, has_new_statuses: false, description };
@@ -246,6 +249,11 @@ impl SessionMachine {
         let seq = self.next_seq;
         self.next_seq += 1;
         self.batch = Some((seq, reports.clone()));
+        // The spec chooses the ports and their names, and the managers store no name.
+        for ports in reports.iter_mut().map(|report| &mut report.status.port_status.ports) {
+            ports.truncate(STATUS_PORTS_MAX);
+            ports.iter_mut().for_each(|port| port.name.clear());
+        }
         vec![Effect::Send(FromAgent::Statuses { seq, reports })]
     }
 
@@ -388,6 +396,15 @@ mod tests {
             effects = machine.step(Event::Reports(unreported.clone()));
         }
         assert_eq!((unreported, effects), (vec![], vec![]));
+    }
+
+    #[test]
+    fn a_status_with_all_ports_fits_into_a_message() {
+        let port = swarm_types::PortConfig { name: "x".repeat(99), target_port: 65_535, published_port: 65_535, ..Default::default() };
+        let mut report = report(1);
+        report.status.port_status.ports = std::iter::repeat_n(port, 30_000).collect();
+        let effects = open().step(Event::Reports(vec![report]));
+        assert!(matches!(&effects[..], [Effect::Send(message)] if encode(message).expect("encodes").len() <= NODE_MESSAGE_BYTES_MAX));
     }
 
     #[test]

@@ -15,7 +15,8 @@ use std::{
 };
 use swarm_pki::ClockFault;
 use swarm_protocol::{
-    COPY_REPORTS_MAX, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode,
+    COPY_REPORTS_MAX, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LARGE_FRAME_BYTES_MAX, LogSubscription,
+    NodeConfig, encode, encode_with_max,
     images::{ImageCopy, ImageList, ImageQuery, ImageRequest},
     node_stream::StreamCall,
     usage::{UsageReport, UsageSelection, VolumeList},
@@ -300,7 +301,7 @@ impl<T: TaskWorker> Session<T> {
         let hello = encode(hello).map_err(|error| SessionEnd::Refused(error.to_string()))?;
         let transport = timeout(OPEN_TIMEOUT, self.dialer.open(addr, hello)).await;
         let transport = transport.map_err(|_| SessionEnd::Unreachable(format!("{addr} did not accept the session in time")))??;
-        Ok(Stream { transport, decoder: FrameDecoder::default(), welcome_deadline })
+        Ok(Stream { transport, decoder: FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX), welcome_deadline })
     }
 
     async fn drive(&mut self, machine: &mut SessionMachine, stream: &mut Stream, addr: &str) -> SessionEnd {
@@ -528,7 +529,7 @@ async fn next_applied_generation(applied_generation: &mut Option<watch::Receiver
     std::future::pending().await
 }
 
-/// Replaces an oversized diagnosis with an error, because the manager would close the session.
+/// Replaces an oversized diagnosis with an error, because the manager would not receive it.
 fn diagnosis_message(request_id: u64, diagnosis: NodeDiagnosis) -> FromAgent {
     let response = FromAgent::Diagnosis { request_id, diagnosis: Box::new(diagnosis) };
     if encode(&response).is_ok_and(|frame| frame.len() <= NODE_MESSAGE_BYTES_MAX) {
@@ -542,8 +543,15 @@ fn next_heartbeat(period: Duration) -> Instant {
     Instant::now() + period.mul_f64(1.0 - HEARTBEAT_JITTER * rand::random::<f64>())
 }
 
+/// Omits a message for which the manager would close the session. The state machine bounds those that must arrive.
 async fn send(outgoing: &mpsc::Sender<Bytes>, message: &FromAgent) -> Result<(), SessionEnd> {
-    let frame = encode(message).map_err(|error| SessionEnd::Refused(error.to_string()))?;
+    let frame = match encode_with_max(message, NODE_MESSAGE_BYTES_MAX) {
+        Ok(frame) => frame,
+        Err(error) => {
+            tracing::error!(%error, "could not send a report to the manager");
+            return Ok(());
+        }
+    };
     match timeout(SEND_TIMEOUT, outgoing.send(frame)).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(SessionEnd::TryAnotherManager("the manager closed the session".to_owned())),

@@ -15,6 +15,8 @@ pub const FORMAT: u8 = 1;
 
 /// Excludes the length prefix. A complete assignment of 2,000 tasks with as many templates is far smaller.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
+/// Limits the frames whose size follows the state: from a manager to an agent, and from an agent to its proxy.
+pub const LARGE_FRAME_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Any of these errors ends the stream.
 #[derive(Debug, thiserror::Error)]
@@ -32,9 +34,14 @@ pub enum FrameError {
 }
 
 pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, FrameError> {
+    encode_with_max(value, FRAME_BYTES_MAX)
+}
+
+/// `bytes_max` is the limit of the receiver's [`FrameDecoder`].
+pub fn encode_with_max<T: Serialize>(value: &T, bytes_max: usize) -> Result<Bytes, FrameError> {
     let body = rmp_serde::to_vec_named(value)?;
     let length = body.len() + 1;
-    if length > FRAME_BYTES_MAX {
+    if length > bytes_max {
         return Err(FrameError::TooLarge(length));
     }
     let mut out = BytesMut::with_capacity(length + 4);

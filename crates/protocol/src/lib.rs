@@ -28,7 +28,7 @@ pub use ca::*;
 pub use caller::{Caller, Subject};
 pub use control::*;
 pub use error::*;
-pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, encode};
+pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, LARGE_FRAME_BYTES_MAX, encode, encode_with_max};
 pub use logs::{LogCommand, LogMessage, LogOptions, LogSubscription, LogSubscriptionQuery, TaskLog};
 pub use network::attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
 pub use network::shared_delta::SharedNetworkDelta;

@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, time::Duration};
 use swarm_protocol::{
-    FrameDecoder, FrameError, encode,
+    FrameDecoder, FrameError, LARGE_FRAME_BYTES_MAX, encode_with_max,
     proxy::{FromProxy, RequestCount, ToProxy},
 };
 use swarm_types::{ServiceId, canary::CanaryCounts};
@@ -47,7 +47,7 @@ impl ControlClient {
     }
 
     pub(super) async fn send(&mut self, message: &ToProxy) -> Result<(), ControlError> {
-        let frame = encode(message)?;
+        let frame = encode_with_max(message, LARGE_FRAME_BYTES_MAX)?;
         Ok(timeout(RESPONSE_TIMEOUT, self.stream.write_all(&frame)).await.map_err(|_| ControlError::Timeout)??)
     }
 

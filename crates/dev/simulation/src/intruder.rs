@@ -105,6 +105,7 @@ impl Intruder {
             has_logs: true,
             remote_access: None,
             has_images: false,
+            accepts_large_frames: false,
         };
         let forge = |task: &Value| {
             let status = TaskStatus { state: TaskState::Failed, message: FORGED.into(), ..TaskStatus::default() };

@@ -128,6 +128,9 @@ pub struct Hello {
     /// Whether the agent accepts [`FromManager::FindImage`], [`FromManager::ListImages`], and stream calls for images.
     #[serde(default)]
     pub has_images: bool,
+    /// Whether the agent accepts frames up to [`LARGE_FRAME_BYTES_MAX`](crate::LARGE_FRAME_BYTES_MAX).
+    #[serde(default)]
+    pub accepts_large_frames: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ pub(super) struct FrameStream {
 
 impl FrameStream {
     pub(super) fn new(stream: UnixStream) -> Self {
-        Self { stream, decoder: FrameDecoder::default() }
+        Self { stream, decoder: FrameDecoder::with_max(frame::LARGE_FRAME_BYTES_MAX) }
     }
 
     pub(super) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {

@@ -16,7 +16,11 @@ use crate::{connection_limits::guard_bytes, epochs};
 use assignments::SentAssignments;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{
+    Stream, StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::FuturesUnordered,
+};
 use outbox::Outbox;
 use std::{
     cmp::Ordering,
@@ -27,8 +31,8 @@ use std::{
 };
 use swarm_pki::{ClockFault, NodeIdentity};
 use swarm_protocol::{
-    Assignment, CloseReason, ClosedSession, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse,
-    PROTOCOL_VERSION, StatusReport, encode, is_compatible_protocol,
+    Assignment, CloseReason, ClosedSession, FRAME_BYTES_MAX, FrameDecoder, FromAgent, FromManager, Generation, Hello,
+    LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, StatusReport, encode_with_max, is_compatible_protocol,
 };
 use swarm_state::State;
 use swarm_types::{
@@ -43,14 +47,21 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const OPENING_MAX: usize = 8;
 /// A manager that does not catch up with the agent's generation within this time redirects the agent.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Frames that may wait for a slow agent; when it does not read for [`SEND_TIMEOUT`], the session ends.
-const FRAMES_WAITING_MAX: usize = 16;
-/// Bytes that may wait for one node, those of its replaced sessions included: two frames of the largest size. More end the session.
+/// A larger frame is sent in chunks, so that only the speed of the agent decides whether it is too slow.
+const CHUNK_BYTES: usize = 1 << 20;
+/// Chunks that may wait for a slow agent; when it does not read for [`SEND_TIMEOUT`], the session ends.
+const CHUNKS_WAITING_MAX: usize = 16;
+/// Bytes that may wait for one node, those of its replaced sessions included. More end the session.
 pub(super) const UNREAD_BYTES_MAX: usize = 128 << 20;
-/// See [`FRAMES_WAITING_MAX`].
+/// See [`CHUNKS_WAITING_MAX`].
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The approximate limit for secrets and configs in one message. The rest follows in further messages.
 const PAYLOAD_BYTES_PER_MESSAGE: usize = 4 << 20;
+
+/// A session whose assignment was too large builds a complete one again after this time.
+const POSTPONEMENT: Duration = Duration::from_secs(10);
+const POSTPONED_PROBLEM: &str = "the node receives no changes, because its tasks, networks and routes exceed the size that its agent \
+    accepts: upgrade the host, or shrink the largest services";
 
 /// After a linearizable read the agent can be ahead only by entries without changes. They are applied within this time.
 const LAST_ENTRIES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,12 +77,23 @@ enum SessionEnd {
 
 /// Spawns the session and returns its streaming response.
 pub(super) fn open(shared: Arc<DispatcherState>, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
-    let (frames, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(FRAMES_WAITING_MAX);
+    let (frames, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(CHUNKS_WAITING_MAX);
     tokio::spawn(async move {
-        let mut session =
-            Session { shared, node_id: peer.node_id.clone(), frames, decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX), epoch: 0 };
+        let mut session = Session {
+            shared,
+            node_id: peer.node_id.clone(),
+            frames,
+            decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX),
+            epoch: 0,
+            frame_bytes_max: FRAME_BYTES_MAX,
+            delivered: Generation::default(),
+            postponed_until: None,
+            has_unfinished_frame: false,
+        };
         let end = session.run(&peer, from, body).await;
-        if let SessionEnd::Close(mut reason) = end {
+        if let SessionEnd::Close(mut reason) = end
+            && !session.has_unfinished_frame
+        {
             // A refusal quotes what the agent sent.
             if let CloseReason::Refused(text) = &mut reason {
                 truncate_status_text(text);
@@ -92,6 +114,13 @@ struct Session {
     decoder: FrameDecoder,
     /// The cluster's epoch when the session began. Inside the manager, generations are log indices.
     epoch: u64,
+    frame_bytes_max: usize,
+    /// The generation of the agent once it has read all frames.
+    delivered: Generation,
+    /// Set while the agent cannot receive its assignment.
+    postponed_until: Option<Instant>,
+    /// The agent would read a further message as the rest of that frame.
+    has_unfinished_frame: bool,
 }
 
 /// The drains in progress. Each yields the tasks that may then stop.
@@ -115,6 +144,8 @@ impl Session {
         if let Err(end) = Box::pin(self.check_hello(&mut hello, peer)).await {
             return end;
         }
+        self.delivered = hello.generation;
+        self.frame_bytes_max = if hello.accepts_large_frames { LARGE_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
         let session_id = SessionId::from_random(rand::random());
         if let Err(end) = self.register(&hello, session_id, from).await {
             return end;
@@ -245,7 +276,12 @@ impl Session {
         let mut reports_clock_fault = false;
         loop {
             let timeout = self.shared.timing.session_timeout(&self.shared.store.state());
+            let postponed_until = self.postponed_until;
+            outbox.set_session_problem(postponed_until.map(|_| POSTPONED_PROBLEM));
             tokio::select! {
+                Some(()) = OptionFuture::from(postponed_until.map(tokio::time::sleep_until)) => {
+                    self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
+                }
                 reason = close_requested(&mut closing) => return Err(SessionEnd::Close(reason)),
                 // Dropping `next` loses nothing: whole frames stay in the decoder.
                 frame = tokio::time::timeout_at(received_at + timeout, self.next(&mut frames)) => match frame {
@@ -344,6 +380,9 @@ impl Session {
             config.generation = self.in_epoch(config.generation);
             self.send(&FromManager::Node(config)).await?;
         }
+        if self.postponed_until.is_some_and(|until| Instant::now() < until) {
+            return Ok(());
+        }
         let assign = sent.assign(&state, node_id, update);
         // Recorded before sending, so that the confirmation cannot arrive first.
         let on_networks = assign.as_ref().filter(|a| a.from.is_none() || !a.networks.is_empty()).map(|a| a.generation.index);
@@ -351,15 +390,28 @@ impl Session {
         if let Some((removal, tasks)) = sent.take_new_drain() {
             draining.push(Box::pin(drain(Arc::clone(&self.shared), removal, tasks)));
         }
-        if let Some(mut assign) = assign {
-            (assign.generation, assign.from) = (self.in_epoch(assign.generation), assign.from.map(|from| self.in_epoch(from)));
-            let generation = assign.generation;
-            let rest = assign.payloads.split_off(PAYLOAD_BYTES_PER_MESSAGE);
-            self.send(&FromManager::Assign(Box::new(assign))).await?;
-            for payloads in rest {
-                let more = Assignment { payloads, ..Assignment::empty(Some(generation), generation) };
-                self.send(&FromManager::Assign(Box::new(more))).await?;
-            }
+        match assign {
+            Some(assign) => self.send_assignment(sent, assign).await,
+            None => Ok(()),
+        }
+    }
+
+    /// An assignment that the agent cannot receive is postponed as a whole. A part would remove tasks, or the route that guards a path.
+    async fn send_assignment(&mut self, sent: &mut SentAssignments, mut assign: Assignment) -> Result<(), SessionEnd> {
+        let generation = self.in_epoch(assign.generation);
+        assign.generation = generation;
+        assign.from = assign.from.map(|from| self.in_epoch(from));
+        let rest = assign.payloads.split_off(PAYLOAD_BYTES_PER_MESSAGE);
+        let rest = rest.into_iter().map(|payloads| Assignment { payloads, ..Assignment::empty(Some(generation), generation) });
+        self.postponed_until = None;
+        for part in std::iter::once(assign).chain(rest) {
+            let Some(frame) = self.encode(&FromManager::Assign(Box::new(part))) else {
+                *sent = SentAssignments::new(self.delivered);
+                self.postponed_until = Some(Instant::now() + POSTPONEMENT);
+                break;
+            };
+            self.send_frame(frame).await?;
+            self.delivered = generation;
         }
         Ok(())
     }
@@ -368,14 +420,34 @@ impl Session {
         Generation { epoch: self.epoch, ..generation }
     }
 
-    async fn send(&self, message: &FromManager) -> Result<(), SessionEnd> {
-        let frame = encode(message).map_err(|e| SessionEnd::Close(CloseReason::Refused(crate::chain(&e))))?;
-        let reservation = self.shared.unread.reserve(self.node_id.clone(), frame.len()).ok_or(SessionEnd::Close(CloseReason::TooSlow))?;
-        match tokio::time::timeout(SEND_TIMEOUT, self.frames.send(Ok(guard_bytes(frame, reservation)))).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(SessionEnd::Lost("the connection broke".into())),
-            Err(_) => Err(SessionEnd::Close(CloseReason::TooSlow)),
+    /// Returns `None` for a message on which the agent would end the session.
+    fn encode(&self, message: &FromManager) -> Option<Bytes> {
+        let frame = encode_with_max(message, self.frame_bytes_max);
+        frame
+            .inspect_err(|error| tracing::error!(node = self.node_id, error = crate::chain(error), "could not send a message to a node"))
+            .ok()
+    }
+
+    async fn send(&mut self, message: &FromManager) -> Result<(), SessionEnd> {
+        match self.encode(message) {
+            Some(frame) => self.send_frame(frame).await,
+            None => Ok(()),
         }
+    }
+
+    async fn send_frame(&mut self, frame: Bytes) -> Result<(), SessionEnd> {
+        // A slice would keep the whole frame in memory after the end of the session.
+        for chunk in frame.chunks(CHUNK_BYTES).map(Bytes::copy_from_slice) {
+            let reservation =
+                self.shared.unread.reserve(self.node_id.clone(), chunk.len()).ok_or(SessionEnd::Close(CloseReason::TooSlow))?;
+            match tokio::time::timeout(SEND_TIMEOUT, self.frames.send(Ok(guard_bytes(chunk, reservation)))).await {
+                Ok(Ok(())) => self.has_unfinished_frame = true,
+                Ok(Err(_)) => return Err(SessionEnd::Lost("the connection broke".into())),
+                Err(_) => return Err(SessionEnd::Close(CloseReason::TooSlow)),
+            }
+        }
+        self.has_unfinished_frame = false;
+        Ok(())
     }
 
     async fn next(&mut self, frames: &mut (impl Stream<Item = Result<Bytes, axum::Error>> + Unpin)) -> Result<FromAgent, SessionEnd> {

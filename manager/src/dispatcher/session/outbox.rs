@@ -24,14 +24,27 @@ pub(crate) struct Outbox {
     seq: Option<u64>,
     statuses: BTreeMap<TaskId, TaskStatus>,
     description: Option<Box<NodeDescription>>,
-    problems: Option<Vec<String>>,
+    agent_problems: Vec<String>,
+    session_problem: Option<&'static str>,
+    has_new_problems: bool,
     /// Runs beside `in_flight`, so that it delays no status.
     copies: Option<AbortOnDropHandle<()>>,
 }
 
 impl Outbox {
     pub(crate) fn new(shared: Arc<DispatcherState>, node_id: NodeId) -> Self {
-        Self { shared, node_id, in_flight: None, seq: None, statuses: BTreeMap::new(), description: None, problems: None, copies: None }
+        Self {
+            shared,
+            node_id,
+            in_flight: None,
+            seq: None,
+            statuses: BTreeMap::new(),
+            description: None,
+            agent_problems: Vec::new(),
+            session_problem: None,
+            has_new_problems: false,
+            copies: None,
+        }
     }
 
     /// Merges a batch into the queue. An acknowledgement covers all earlier sequence numbers.
@@ -51,7 +64,13 @@ impl Outbox {
     }
 
     pub(super) fn set_problems(&mut self, problems: Vec<String>) {
-        self.problems = Some(problems);
+        self.agent_problems = problems;
+        self.has_new_problems = true;
+    }
+
+    /// The node's status shows this problem before those of the agent.
+    pub(super) fn set_session_problem(&mut self, problem: Option<&'static str>) {
+        self.has_new_problems |= std::mem::replace(&mut self.session_problem, problem) != problem;
     }
 
     /// Tries once, and drops reports that follow the previous ones too soon. The agent repeats them.
@@ -96,7 +115,8 @@ impl Outbox {
             let message = LeaderMessage::Description { node_id, description };
             return Some(self.spawn_delivery(message, None));
         }
-        if let Some(problems) = self.problems.take() {
+        if std::mem::take(&mut self.has_new_problems) {
+            let problems = self.session_problem.map(str::to_owned).into_iter().chain(self.agent_problems.iter().cloned()).collect();
             let message = LeaderMessage::Problems { node_id, problems, epoch_claim: None };
             return Some(self.spawn_delivery(message, None));
         }

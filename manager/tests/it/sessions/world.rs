@@ -16,7 +16,8 @@ use swarm_manager::{
 };
 use swarm_pki::{NodeIdentity, StateIndex};
 use swarm_protocol::{
-    EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, encode,
+    EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello, LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse,
+    PROTOCOL_VERSION, encode,
 };
 use swarm_state::{Batch, Change, Cluster, Object, State, Task};
 use swarm_types::{Actor, ClusterId, NodeDescription, NodeId, NodeState, SpecId, Swarm, TaskId, TaskState, TaskStatus, Timestamp, TlsInfo};
@@ -75,6 +76,7 @@ pub(crate) struct World {
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) certificate_validity: Duration,
     pub(crate) certified_epoch: u64,
+    pub(crate) accepts_large_frames: bool,
 }
 
 pub(crate) fn node(n: u8) -> NodeId {
@@ -117,7 +119,16 @@ pub(crate) async fn world() -> World {
     let timing = Timing { period: Some(Duration::from_millis(400)) };
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing);
     assert!(link.dispatcher.set(dispatcher.clone()).is_ok());
-    World { store, log, link, dispatcher, leadership, certificate_validity: Duration::from_secs(3600), certified_epoch: 0 }
+    World {
+        store,
+        log,
+        link,
+        dispatcher,
+        leadership,
+        certificate_validity: Duration::from_secs(3600),
+        certified_epoch: 0,
+        accepts_large_frames: true,
+    }
 }
 
 pub(crate) struct Agent {
@@ -154,7 +165,8 @@ impl Agent {
         let (frames, receiver) = mpsc::channel(16);
         let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(receiver));
         let response = world.dispatcher.session(identity, "127.0.0.1:1".parse().expect("an address"), body).await;
-        let agent = Self { frames: Some(frames), responses: response.into_body().into_data_stream(), decoder: FrameDecoder::default() };
+        let decoder = if world.accepts_large_frames { FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX) } else { FrameDecoder::default() };
+        let agent = Self { frames: Some(frames), responses: response.into_body().into_data_stream(), decoder };
         let description = NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
         let hello = Hello {
             protocol: PROTOCOL_VERSION,
@@ -166,6 +178,7 @@ impl Agent {
             has_logs: true,
             remote_access: None,
             has_images: false,
+            accepts_large_frames: world.accepts_large_frames,
         };
         agent.send(FromAgent::Hello(Box::new(hello))).await;
         agent
