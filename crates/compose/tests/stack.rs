@@ -169,6 +169,17 @@ fn the_forms_of_a_build_merge() {
 }
 
 #[test]
+fn the_tag_of_a_build_has_the_prefix_of_no_other_stack() {
+    for (name, key, tag) in
+        [("shop_eu", "web", "stack.shop_eu_web"), ("Shop", "web", "stack.shop_web"), ("shop-eu", "a-_b", "stack.shop_eu_a_b")]
+    {
+        let stack =
+            with(&[&format!("services: {{{key}: {{build: .}}}}")], |project, options| project.stack(name, options)).unwrap().unwrap();
+        assert_eq!(stack.builds[&format!("{name}_{key}")].tag, format!("{tag}:latest"));
+    }
+}
+
+#[test]
 fn an_unsupported_build_fails_only_the_build() {
     for (build, expected) in [
         ("{ssh: [default]}", "services.a.build.ssh is not supported"),

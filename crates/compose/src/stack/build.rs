@@ -102,6 +102,13 @@ fn default_name(context: &StackContext<'_>, key: &str) -> String {
     if ImageReference::parse(&name).is_ok() { name } else { Vec::from_iter(words).join("_") }
 }
 
+/// The stack `shop` would own the build `shop_eu_web` before `shop_eu` is deployed. No deployer's stack has a dot in its name.
+fn default_tag(context: &StackContext<'_>, key: &str) -> String {
+    let name = default_name(context, key);
+    let is_unambiguous = name.split_once('_').is_some_and(|(stack, _)| stack == context.namespace);
+    format!("{}{name}:latest", if is_unambiguous { "" } else { "stack." })
+}
+
 /// Returns the builds by the full name of a service. A service without `build` gets the build that has its `image`.
 pub(super) fn for_stack(context: &StackContext<'_>) -> Result<BTreeMap<String, ServiceBuild>> {
     let mut builds = BTreeMap::new();
@@ -119,7 +126,7 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<BTreeMap<String, S
         let is_in_registry = image.digest.is_some() || name.starts_with(&format!("{}/", image.domain));
         let own = ServiceBuild {
             key: key.clone(),
-            tag: if is_in_registry { format!("{}:latest", default_name(context, key)) } else { name.clone() },
+            tag: if is_in_registry || service.get("image").is_none() { default_tag(context, key) } else { name.clone() },
             has_image: service.get("image").is_some(),
             build: convert(context, service, &section).map_err(|error| error.to_string()),
         };
