@@ -12,7 +12,10 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment, restriction::Restriction};
+use swarm_protocol::{
+    AssignedTask, NetworkView, SharedSpec, TaskAttachment,
+    restriction::{EXPANDED_BYTES_MAX, Restriction},
+};
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, HealthConfig, Mount, MountType, NetworkId, NodeDevice, NodeId, Platform,
@@ -26,7 +29,7 @@ use swarm_types::{
 pub(super) const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// The agent expands templates outside the limits of the container. All templates of a spec, or all files, share the bytes.
-const RESTRICTED_TEMPLATE_LIMITS: Limits = Limits { steps_max: 50_000, bytes_max: 4 << 20, depth_max: 100 };
+const RESTRICTED_TEMPLATE_LIMITS: Limits = Limits { steps_max: 50_000, bytes_max: EXPANDED_BYTES_MAX, depth_max: 100 };
 
 /// The node and cluster settings that a container's configuration depends on.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -53,6 +53,8 @@ fields! {
     HEALTHCHECK = "Healthcheck", false, "the intervals must be at least 1s";
     TEMPLATES = "Templates", false, "a template may only insert up to 16 values, such as {{.Task.Slot}}";
     SIZE = "Size", false, "a spec must be at most 128 KiB, without the data of a secret or a config";
+    EXPANSION = "Expansion", false, "the copies of specs, secrets and configs must stay within the budget of the stack";
+    ADDRESSES = "Addresses", false, "subnets and the addresses of shared networks must stay within the budget of the stack";
     IPAM = "IPAM", false, "a network must take its subnet from the cluster's pool";
     NETWORK_OPTIONS = "Options", false, "a network may only set encrypted and the MTU";
 }

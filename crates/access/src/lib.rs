@@ -15,7 +15,9 @@ pub mod resolve;
 mod view;
 
 mod admission;
+mod budget;
 mod grants;
+mod names;
 mod payloads;
 mod policy;
 mod quota;
@@ -23,7 +25,9 @@ mod registry_logins;
 mod scaling;
 
 pub use admission::{Admission, check_sidecar_group, check_stack, check_task_access, complete_admin_limits, stack_host_access};
+pub use budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
 pub use grants::{InvalidGrant, missing_registry_grant};
+pub use names::{NameOverlap, StackNames, check_stack_names};
 pub use payloads::{check_new_payload_data, check_version_space, payload_usage};
 pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName};

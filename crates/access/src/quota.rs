@@ -22,11 +22,12 @@ use swarm_types::{
 const CEILINGS: [(QuotaResource, u64); 5] = [
     (QuotaResource::Replicas, COUNT_CEILING),
     (QuotaResource::Ports, 1000),
-    (QuotaResource::Networks, 100),
+    (QuotaResource::Networks, NETWORKS_CEILING),
     (QuotaResource::SecretBytes, 64 << 20),
     (QuotaResource::ConfigBytes, 64 << 20),
 ];
-const COUNT_CEILING: u64 = 1000;
+pub(crate) const COUNT_CEILING: u64 = 1000;
+pub(crate) const NETWORKS_CEILING: u64 = 100;
 /// The planner resolves all rules between services after a change of one, and each name may imply dozens of rules.
 const AFFINITY_NAMES_CEILING: usize = 256;
 
@@ -189,6 +190,11 @@ fn raise_amounts(amounts: &mut Amounts, minimums: Amounts) {
     }
 }
 
+/// Includes the tasks of a canary, of overlapping runs and of an automatic rollback.
+pub(crate) fn held_replicas(state: &State, service: &Arc<Service>) -> u64 {
+    held_usage(state, None, &Object::Service(Arc::clone(service)))[&QuotaResource::Replicas]
+}
+
 fn held_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> Amounts {
     let mut usage = object_usage(state, policy, stored);
     if let Some(service) = stored.as_service()
@@ -217,7 +223,7 @@ fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amou
 }
 
 /// Returns the spec to which the planner may still roll back by itself. The service holds its resources until then.
-fn rollback_target<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
+pub(crate) fn rollback_target<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
     let action = service.current.spec.update_config.as_ref()?.failure_action?;
     let previous = service.previous.as_ref().filter(|_| action == FailureAction::Rollback)?;
     let mut tasks = state.tasks_of_service(service.id).filter(|task| !task.replaced && task.desired_state <= TaskState::Shutdown);
@@ -303,7 +309,7 @@ fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -
 /// Returns the number of tasks that run at once. A global service counts every node that satisfies its constraints.
 fn count_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     if let Some(primary) = state.primary_of(spec) {
-        return held_usage(state, None, &Object::Service(Arc::clone(primary)))[&QuotaResource::Replicas];
+        return held_replicas(state, primary);
     }
     if let Some(replicated) = &spec.mode.replicated {
         replicated.replicas.unwrap_or(1)

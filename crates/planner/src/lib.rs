@@ -66,6 +66,7 @@ pub use cron::{
     RunError, ScheduleError, check_schedule_spec, is_suspended, next_run_at, run_job, runs_on_update, schedule_status, suspend_job,
 };
 pub use orchestrator::affinity::nodes_excluded_by_affinity;
+pub use orchestrator::reaper::tasks_per_slot;
 pub use orchestrator::replacement::settings::UpdateSettings;
 pub use payloads::{
     PayloadPlan, choose_payload_versions, make_payload_current, plan_payloads, remove_payload_versions, replace_payload_data, stage_payload,

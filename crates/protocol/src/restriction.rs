@@ -6,8 +6,11 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use swarm_types::{
     NetworkId, NodeId, PortProtocol,
-    access::{GrantKind, Grants},
+    access::{Grant, GrantKind, Grants},
 };
+
+/// The templates in the spec of a task expand to this size together, and so do those in its secrets and configs.
+pub const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
 /// The part of a stack's policy that concerns one task. The manager sends the task again when it changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +25,12 @@ pub struct Restriction {
     pub writable_binds: BTreeSet<String>,
 }
 
+/// Whether [`Restriction::grants`] includes the grant.
+#[must_use]
+pub fn is_node_grant(grant: &Grant) -> bool {
+    matches!(grant.kind, GrantKind::Volume | GrantKind::Image | GrantKind::HostAccess)
+}
+
 /// The hosts of all nodes. Empty while the cluster has no restricted stack.
 pub type HostTable = OrdMap<NodeId, Arc<ClusterHost>>;
 
@@ -33,6 +42,8 @@ pub struct ClusterHost {
 }
 
 /// Whether a restricted stack may run a node's own or shared copy of the image. A registry must confirm any other image.
+///
+/// Only a manager knows whether a stack with a longer name owns the repository, so admission checks that.
 #[must_use]
 pub fn may_use_image_copy(stack: &str, grants: &Grants, image: &ImageName) -> bool {
     let repository = image.repository();
@@ -56,7 +67,6 @@ pub fn is_guest_name(stack: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_types::access::Grant;
 
     #[test]
     fn a_stack_uses_the_copies_of_its_own_and_of_granted_repositories() {

@@ -1,8 +1,8 @@
-//! Ties a write to the policy of its stack: it checks the quota, and restricts the stack of a deployer.
+//! Ties a write to the policy of its stack: it checks the quota, the budgets and the names, and restricts the stack of a deployer.
 
 use crate::store::Store;
 use std::sync::Arc;
-use swarm_access::{Denial, View, check_quota};
+use swarm_access::{Denial, View, check_budget, check_quota, check_stack_names};
 use swarm_state::{Batch, Change, Guard, Key, Object, State};
 use swarm_types::{
     Actor, Labels, StackPolicyId,
@@ -21,16 +21,27 @@ pub(super) fn stored_or_new(state: &State, stack: &str) -> Arc<StackPolicy> {
 pub(crate) fn enforce(view: &View, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
     // One service of a batch may take what another one frees.
     if changes.iter().filter(|change| matches!(change.key(), Key::Service(_) | Key::Secret(_) | Key::Config(_))).count() > 1 {
-        let mut after = view.state.clone();
-        // A conflict leaves the copy unchanged, and the proposal then reports it.
-        after.apply(after.applied() + 1, vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.clone() }]);
-        return enforce_beside(view, &after, changes, only_scales);
+        return enforce_beside(view, &state_after(view, changes), changes, only_scales);
     }
     enforce_beside(view, &view.state, changes, only_scales)
 }
 
+/// A conflict leaves the copy unchanged, and the proposal then reports it.
+fn state_after(view: &View, changes: &[Change]) -> State {
+    let mut after = view.state.clone();
+    after.apply(after.applied() + 1, vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }]);
+    after
+}
+
 /// Like [`enforce`]. The objects that do not grow count as they are in `others`.
 pub(super) fn enforce_beside(view: &View, others: &State, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
+    let guard = enforce_limits(view, others, changes, only_scales)?;
+    let reserved = check_stack_names(&view.state, changes)?;
+    changes.extend(reserved.map(|stack| Change::update(Object::StackPolicy(stored_or_new(&view.state, &stack)))));
+    Ok(guard)
+}
+
+fn enforce_limits(view: &View, others: &State, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
     // A request stores the objects of one stack. A removal needs no policy.
     let written = changes.iter().filter_map(|change| match change {
         Change::Put { object: Object::Network(network), .. } if network.is_removed() => None,
@@ -47,7 +58,8 @@ pub(super) fn enforce_beside(view: &View, others: &State, changes: &mut Vec<Chan
         return Ok(None);
     }
     let mut policy = stored_or_new(&view.state, stack);
-    let takes_quota = check_quota(view, others, &policy, &objects)?;
+    let mut takes_quota = check_quota(view, others, &policy, &objects)?;
+    takes_quota |= !is_admin && check_budget(view, &state_after(view, changes), others, &policy, &objects)?;
     // Admission and the quota read the sidecars of a service, so the write of one conflicts with the other writes of its stack.
     let has_sidecar = objects.iter().filter_map(|object| object.as_service()).any(|service| is_sidecar(&service.current.spec.labels));
     if !is_admin && !only_scales && !policy.restricted {

@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - A session acts only for the node in its certificate.
+//! - No content of the state ends a session, because the node would be down and its tasks would start elsewhere.
 //! - Heartbeats and sessions are not replicated. Only the resulting node states enter the log.
 //! - A manager that has applied less than the agent knows catches up before it sends an assignment.
 //! - A new leader gives every node time to reconnect before it marks the node as down.
@@ -27,6 +28,8 @@ mod usage_reports;
 pub(crate) use image_search::collect_sources;
 pub use leader::Timing;
 pub use leader_link::{LeaderLink, LinkError, LinkFuture};
+#[cfg(test)]
+pub(crate) use session::assignments::tests::complete_assignment;
 
 use crate::{
     connection_limits::Quota,

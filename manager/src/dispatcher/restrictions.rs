@@ -1,7 +1,7 @@
 //! Derives from the policy of a restricted stack what the nodes enforce for its tasks. Does no I/O.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
-use swarm_protocol::restriction::{Restriction, is_guest_name};
+use swarm_protocol::restriction::{Restriction, is_guest_name, is_node_grant};
 use swarm_state::{Object, State, Task};
 use swarm_types::{
     Labels, MountType, NetworkId,
@@ -10,7 +10,7 @@ use swarm_types::{
 
 pub(super) fn task_restriction(state: &State, task: &Task) -> Option<Arc<Restriction>> {
     let policy = state.access().restriction(state.task_owner_labels(task)?)?;
-    let grants = policy.grants.0.iter().filter(|grant| matches!(grant.kind, GrantKind::Volume | GrantKind::Image | GrantKind::HostAccess));
+    let grants = policy.grants.0.iter().filter(|grant| is_node_grant(grant));
     let networks = task.attachments.iter().map(|attachment| attachment.network);
     Some(Arc::new(Restriction {
         stack: policy.name.clone(),

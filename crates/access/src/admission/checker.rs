@@ -1,23 +1,23 @@
 //! Collects the violations of one object.
 
 use crate::{
-    View,
+    StackNames, View,
     grants::{Field, equals_root, normalize_grant},
 };
 use std::collections::BTreeSet;
+use swarm_protocol::restriction::has_stack_prefix;
 use swarm_routing::defined_objects;
 use swarm_state::State;
 use swarm_types::{
     Labels,
     access::{Grant, GrantKind, StackCheck, StackPolicy, Violation, stack_of},
-    validate::NAME_CHARS_MAX,
 };
 
 /// Further violations of one object appear once these are cured.
 const VIOLATIONS_MAX: usize = 100;
 /// A longer message is cut off. The client chooses parts of it.
 const MESSAGE_CHARS_MAX: usize = 400;
-/// Every manager keeps each spec in memory, and no quota counts its size.
+/// Bounds the time of the checks. The budget of the stack bounds the copies of the spec.
 const SPEC_BYTES_MAX: usize = 128 << 10;
 const TEMPLATE_ACTIONS_MAX: usize = 16;
 
@@ -59,6 +59,7 @@ impl StackFile {
 pub(super) struct Checker<'a> {
     pub(super) view: &'a View,
     pub(super) policy: &'a StackPolicy,
+    pub(super) names: &'a StackNames<'a>,
     pub(super) origin: Origin<'a>,
     pub(super) object: String,
     pub(super) violations: Vec<Violation>,
@@ -76,7 +77,8 @@ impl Checker<'_> {
         if grant.as_ref().is_some_and(equals_root) {
             message.push_str(" (its grant equals root on the hosts)");
         }
-        let violation = Violation { object: self.object.clone(), field: field.to_owned(), message, grant };
+        let violation =
+            Violation { object: self.object.chars().take(MESSAGE_CHARS_MAX).collect(), field: field.to_owned(), message, grant };
         if !self.violations.contains(&violation) {
             self.violations.push(violation);
         }
@@ -113,19 +115,21 @@ impl Checker<'_> {
         self.violations.len() == earlier
     }
 
-    pub(super) fn check_name(&mut self, name: &str) {
-        if !self.owns_name(name) {
-            let message = format!("the name must start with {}_, and not with the name of another stack", self.policy.name);
+    /// `stored` are the labels of the object that has the name. An object of the stack keeps its name beside a nested stack.
+    pub(super) fn check_name(&mut self, name: &str, stored: Option<&Labels>) {
+        let stack = self.policy.name.as_str();
+        let is_kept = stored.and_then(stack_of) == Some(stack) && has_stack_prefix(stack, name);
+        if !is_kept && !self.names.owns(name) {
+            let message = format!("the name must start with {stack}_, and not with the name of another stack");
             self.report(Risk::Deployment, "Name", message, None);
         }
     }
 
-    /// The name `shop_eu_data` is not one of the stack `shop` if an admin runs the stack `shop_eu`.
-    pub(super) fn owns_name(&self, name: &str) -> bool {
-        let stack = &self.policy.name;
-        let mut longer = name.match_indices('_').map(|(at, _)| at).filter(|at| (stack.len() + 1..NAME_CHARS_MAX).contains(at));
-        name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
-            && longer.all(|at| self.view.state.stack_objects(&name[..at]).next().is_none())
+    /// Checks a name that needs no prefix, but that counts as the stack's own if it has one.
+    pub(super) fn check_alias(&mut self, field: &str, name: &str) {
+        if self.names.is_of_nested_stack(name) {
+            self.report(Risk::Deployment, field, format!("{name} must not start with the name of another stack"), None);
+        }
     }
 
     /// Allows only templates that insert values, because the agent or the engine expands them outside of the task's limits.

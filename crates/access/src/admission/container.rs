@@ -7,6 +7,7 @@ use super::{
 };
 use crate::grants::{Field, capability_name, missing_registry_grant};
 use std::net::IpAddr;
+use swarm_protocol::images::ImageName;
 use swarm_types::{
     AppArmorOpts, ConfigReference, ContainerSpec, DnsConfig, FileTarget, HealthConfig, Nanos, Privileges, SeccompOpts, SecretReference,
     Ulimit, access::GrantKind, is_default, validate::ImageReference,
@@ -57,6 +58,7 @@ pub(super) fn check_container(checker: &mut Checker<'_>, container: &ContainerSp
         oom_score_adj,
     } = container;
     check_image(checker, image);
+    checker.check_alias("Hostname", hostname);
     check_labels(checker, LabelOwner::Container, labels);
     env.iter().chain([hostname]).for_each(|text| checker.check_go_template(text));
     checker.check_field(Field::ENV, !env.iter().any(|entry| entry.starts_with("NVIDIA_") || entry.starts_with("DOCKER_RESOURCE_")));
@@ -102,6 +104,9 @@ fn check_image(checker: &mut Checker<'_>, image: &str) {
     let Some(reference) = ImageReference::parse(image).ok().filter(|_| !image.starts_with("sha256:")) else {
         return checker.report(Risk::Deployment, "Image", "the image must be named by its repository", None);
     };
+    if let Some(name) = ImageName::parse(image).filter(|name| checker.names.takes_nested_image(&checker.policy.grants, name)) {
+        checker.require(Risk::OtherStacks, "Image", GrantKind::Image, name.repository());
+    }
     if let Some(grant) = missing_registry_grant(&checker.policy.grants, &reference) {
         checker.require(Risk::Deployment, "Image", grant.kind, &grant.value);
     }

@@ -38,6 +38,10 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
         stack_objects: if let Origin::File(file) = checker.origin { Some(&file.routing_objects) } else { None },
     };
     for (name, value) in labels {
+        // As in `traefik.http.routers.NAME.rule`.
+        if let Some(object) = name.split('.').nth(3).filter(|_| routes.shares_names && name.to_ascii_lowercase().starts_with("traefik.")) {
+            checker.check_alias(field, object);
+        }
         match (name.as_str(), owner) {
             (swarm_types::deploy::BUILT_LABEL, LabelOwner::Service) => {}
             (STACK_LABEL, _) if *value != policy.name => {

@@ -20,7 +20,7 @@ pub(crate) use completion::{default_cpus, default_memory};
 pub use host_options::stack_host_access;
 pub use sidecars::check_sidecar_group;
 
-use crate::{Denial, PrincipalName, View, grants::is_stack_name};
+use crate::{Denial, PrincipalName, StackNames, View, grants::is_stack_name};
 use checker::{Checker, Origin, Risk, StackFile};
 use std::sync::Arc;
 use swarm_planner::is_on_node;
@@ -34,6 +34,7 @@ use swarm_types::{
 pub struct Admission<'a> {
     view: &'a View,
     policy: Arc<StackPolicy>,
+    names: StackNames<'a>,
 }
 
 impl<'a> Admission<'a> {
@@ -65,7 +66,11 @@ impl<'a> Admission<'a> {
 
     fn of_stack(view: &'a View, stack: &str) -> Self {
         let without_grants = || Arc::new(StackPolicy::new(StackPolicyId::from_random([0; 16]), stack));
-        Self { view, policy: view.state.access().policy(stack).map_or_else(without_grants, Arc::clone) }
+        Self {
+            view,
+            names: StackNames::new(&view.state, stack),
+            policy: view.state.access().policy(stack).map_or_else(without_grants, Arc::clone),
+        }
     }
 
     /// Adds the stack's limits and constraints to a valid spec, and checks it.
@@ -85,7 +90,7 @@ impl<'a> Admission<'a> {
 
     /// `kind` tells a secret from a config. `hosts` are the names in the certificate that a secret offers to the proxy.
     pub fn admit_payload(&self, kind: GrantKind, spec: &PayloadSpec, hosts: &[String]) -> Result<(), Denial> {
-        self.enforce(format!("{kind} {}", spec.name), |checker| objects::check_payload(checker, spec, hosts))
+        self.enforce(format!("{kind} {}", spec.name), |checker| objects::check_payload(checker, kind, spec, hosts))
     }
 
     fn enforce(&self, object: String, check: impl FnOnce(&mut Checker<'_>)) -> Result<(), Denial> {
@@ -94,7 +99,7 @@ impl<'a> Admission<'a> {
     }
 
     fn list(&self, object: String, origin: Origin<'_>, check: impl FnOnce(&mut Checker<'_>)) -> Vec<Violation> {
-        let mut checker = Checker { view: self.view, policy: &self.policy, origin, object, violations: Vec::new() };
+        let mut checker = Checker { view: self.view, policy: &self.policy, names: &self.names, origin, object, violations: Vec::new() };
         check(&mut checker);
         checker.violations
     }
@@ -138,8 +143,9 @@ pub fn check_stack(view: &View, stack: &str, objects: &StackCheck) -> Vec<Violat
     for spec in networks {
         violations.extend(admission.list(format!("network {}", spec.name), origin, |checker| objects::check_network(checker, spec)));
     }
-    for (kind, spec) in secrets.iter().map(|spec| ("secret", spec)).chain(configs.iter().map(|spec| ("config", spec))) {
-        violations.extend(admission.list(format!("{kind} {}", spec.name), origin, |checker| objects::check_payload(checker, spec, &[])));
+    for (kind, spec) in secrets.iter().map(|spec| (GrantKind::Secret, spec)).chain(configs.iter().map(|spec| (GrantKind::Config, spec))) {
+        violations
+            .extend(admission.list(format!("{kind} {}", spec.name), origin, |checker| objects::check_payload(checker, kind, spec, &[])));
     }
     for spec in services {
         violations

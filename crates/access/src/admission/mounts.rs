@@ -16,9 +16,12 @@ pub(super) fn check_mount(checker: &mut Checker<'_>, mount: &Mount) {
     checker.check_go_template(target);
     match kind {
         MountType::Bind => check_bind(checker, source, !read_only || read_only_non_recursive),
-        MountType::Volume if source.is_empty() || checker.owns_name(source) => {}
+        MountType::Volume if source.is_empty() || checker.names.owns(source) => {}
         MountType::Volume if source.contains("{{") => {
-            let message = format!("the name of a volume must start with {}_ before any template", checker.policy.name);
+            let message = format!(
+                "the name of a volume must start with {}_ before any template, and not like those of another stack",
+                checker.policy.name
+            );
             checker.report(Risk::OtherStacks, "Mounts", message, None);
         }
         MountType::Volume => checker.require(Risk::OtherStacks, "Mounts", GrantKind::Volume, source),

@@ -31,7 +31,7 @@ pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
     if !checker.check_size(spec) {
         return;
     }
-    checker.check_name(name);
+    checker.check_name(name, checker.view.state.network_named(name).map(|stored| &stored.spec.labels));
     check_labels(checker, LabelOwner::Network, labels);
     for (field, is_valid) in [
         ("Driver", matches!(driver.as_str(), "" | DRIVER_OVERLAY)),
@@ -52,12 +52,17 @@ pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
 }
 
 /// A template in the data reads only what its task has anyway.
-pub(super) fn check_payload(checker: &mut Checker<'_>, spec: &PayloadSpec, hosts: &[String]) {
+pub(super) fn check_payload(checker: &mut Checker<'_>, kind: GrantKind, spec: &PayloadSpec, hosts: &[String]) {
     let PayloadSpec { name, labels, data: _, driver, templating: None | Some(Driver { name: _, options: _ }) } = spec;
     if !checker.check_size(&(name, labels, &spec.templating)) {
         return;
     }
-    checker.check_name(name);
+    let state = &checker.view.state;
+    let stored = match kind {
+        GrantKind::Secret => state.secret_named(name).map(|stored| &stored.spec.labels),
+        _ => state.config_named(name).map(|stored| &stored.spec.labels),
+    };
+    checker.check_name(name, stored);
     check_labels(checker, LabelOwner::Payload, labels);
     if driver.is_some() {
         checker.report(Risk::OtherStacks, "Driver", "a secret must bring its own data", None);

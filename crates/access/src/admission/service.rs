@@ -27,7 +27,7 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
     if !checker.check_size(spec) {
         return;
     }
-    checker.check_name(name);
+    checker.check_name(name, checker.view.state.service_named(name).map(|stored| &stored.current.spec.labels));
     check_labels(checker, LabelOwner::Service, labels);
     check_host_options(checker, labels);
     check_template(checker, task_template);
@@ -93,9 +93,10 @@ pub(super) fn check_template(checker: &mut Checker<'_>, template: &TaskSpec) {
     log_driver.iter().for_each(|driver| check_log_driver(checker, driver));
 }
 
-/// Aliases are free, because every stack file has short ones. The nodes decide which of them resolve on a shared network.
-fn check_attachment(checker: &mut Checker<'_>, NetworkAttachmentConfig { target, aliases: _, driver_opts }: &NetworkAttachmentConfig) {
+/// Aliases need no prefix, because every stack file has short ones. The nodes decide which of them resolve on a shared network.
+fn check_attachment(checker: &mut Checker<'_>, NetworkAttachmentConfig { target, aliases, driver_opts }: &NetworkAttachmentConfig) {
     checker.check_field(Field::DRIVER_OPTS, driver_opts.is_empty());
+    aliases.iter().for_each(|alias| checker.check_alias("Aliases", alias));
     let view = checker.view;
     let by_id = NetworkId::parse(target).ok().and_then(|id| view.state.network(id));
     let network = by_id.or_else(|| view.state.network_named(target).filter(|network| network.spec.name == *target));

@@ -7,6 +7,7 @@ pub(crate) mod nodes;
 mod registries;
 mod routes;
 mod service;
+mod stacks;
 mod users;
 mod workloads;
 
@@ -33,6 +34,8 @@ const RULES: &[(&str, Rule)] = &[
     ("placement", Rule::Service(workloads::check_affinities)),
     ("autoscale", Rule::Service(workloads::check_autoscaling)),
     ("deployment", Rule::Cluster(deployment::check_deployments)),
+    ("budget", Rule::Cluster(stacks::check_budgets)),
+    ("names", Rule::Cluster(stacks::check_names)),
     ("route", Rule::Cluster(routes::check_routes)),
     ("alert", Rule::Cluster(alerts::check_channels)),
 ];

@@ -8,7 +8,7 @@ pub(crate) mod causes;
 mod eligibility;
 mod job;
 pub(crate) mod orphans;
-mod reaper;
+pub(crate) mod reaper;
 mod reload;
 pub(crate) mod replacement;
 mod scaling;

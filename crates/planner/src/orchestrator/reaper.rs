@@ -1,8 +1,26 @@
 //! Deletes the ended tasks that exceed the history limit of their slot.
 
-use super::service_pass::ServicePass;
+use super::{
+    scheduled_job::RETRIES,
+    service_pass::{ServicePass, history_limit},
+};
 use crate::{plan::Progress, predicates::is_desired, slots::SlotKey};
-use swarm_types::TaskState;
+use swarm_state::State;
+use swarm_types::{TaskSpec, TaskState};
+
+/// A schedule keeps five runs of each of the four final states with tasks, and up to five runs overlap.
+const KEPT_RUNS_MAX: u64 = 25;
+
+/// Returns how many tasks of one slot the state may hold. A history without a limit is the operator's choice, and does not count.
+#[must_use]
+pub fn tasks_per_slot(state: &State, template: &TaskSpec, is_scheduled: bool) -> u64 {
+    let attempts = template.restart_policy.as_ref().and_then(|policy| policy.max_attempts).unwrap_or_default();
+    if is_scheduled {
+        return KEPT_RUNS_MAX.saturating_mul(if attempts == 0 { RETRIES } else { attempts }.saturating_add(1));
+    }
+    // A task and its successor exist together under any limit.
+    history_limit(state, attempts).max(2).unsigned_abs()
+}
 
 /// Deletes the slot's oldest ended tasks beyond the limit, which includes the running task. The newest task always stays, because it
 /// carries the restart history.

@@ -31,7 +31,7 @@ use swarm_types::{
 };
 
 /// Applies if the restart policy has no limit, so that a failing run ends.
-const RETRIES: u64 = 2;
+pub(super) const RETRIES: u64 = 2;
 /// The time in which the agents tell a new leader that a run has ended. Until then that run causes no overlap and has no timeout.
 const REPORT_GRACE: Duration = Duration::from_secs(15);
 

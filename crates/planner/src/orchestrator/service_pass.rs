@@ -274,7 +274,7 @@ fn end_if_unplaced(task: &mut Task, now: Timestamp) {
 
 /// Returns the number of tasks kept per slot; negative means unlimited. A slot with limited restart attempts keeps its first task and one
 /// task per attempt.
-fn history_limit(state: &State, attempts: u64) -> i64 {
+pub(super) fn history_limit(state: &State, attempts: u64) -> i64 {
     let configured = state.cluster().and_then(|c| c.api.spec.orchestration.task_history_retention_limit);
     let configured = configured.unwrap_or(TASK_HISTORY_LIMIT);
     if attempts > 0 && configured >= 0 { i64::try_from(attempts).unwrap_or(i64::MAX).saturating_add(1) } else { configured }

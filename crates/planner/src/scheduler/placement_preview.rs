@@ -114,8 +114,10 @@ impl PlacementPreview<'_> {
         let kept = BTreeSet::from_iter(kept.iter().map(|task| task.slot));
         let slots = live.difference(&kept).copied().chain((1..).filter(|slot| !live.contains(slot)));
         let mut failure = None;
-        for slot in slots.take((concurrent_tasks(service)? - kept.len()).min(*placements_left / DATA_PLACEMENT_COST)) {
-            *placements_left -= DATA_PLACEMENT_COST;
+        // Each claim of each slot may add a record.
+        let cost = DATA_PLACEMENT_COST.max(group_claims(state, service).count());
+        for slot in slots.take((concurrent_tasks(service)? - kept.len()).min(*placements_left / cost)) {
+            *placements_left -= cost;
             let mut task = Task { service_id: Some(service.id), slot, ..Task::new(TaskId::from_random([0; 16]), spec, service.updated_at) };
             task.job_iteration = service.job.map(|job| job.job_iteration);
             for name in slot_data(state, spec, slot) {

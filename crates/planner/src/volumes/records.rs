@@ -298,9 +298,11 @@ pub(super) fn is_inherited(state: &State, copy: &VolumeCopy, slot: u64) -> bool 
 /// Whether `owner` may take over the data of these services, which may be removed. Many stacks bind a path such as `/var/log`.
 pub(super) fn is_of_stack<'s>(volume: &Volume, mut services: impl Iterator<Item = &'s String>, owner: &ServiceSpec) -> bool {
     let stack = stack_of(&owner.labels).unwrap_or_default();
+    // The service `shop_eu_db` is not one of `shop` in a record of the stack `shop_eu`.
+    let prefix_length = |stack: &str, name: &str| name.starts_with(&format!("{stack}_")).then_some(stack.len());
     !is_bind_path(&volume.name)
         || volume.stack == stack
-        || services.any(|name| *name == owner.name || name.starts_with(&format!("{stack}_")))
+        || services.any(|name| *name == owner.name || prefix_length(stack, name) > prefix_length(&volume.stack, name))
 }
 
 /// A task that ended before the record may have used a volume that the operator has deleted since.

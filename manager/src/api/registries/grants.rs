@@ -1,8 +1,8 @@
 //! Checks which registries and images a client may name.
 
 use crate::api::status::ApiResult;
-use swarm_access::{Denial, View, missing_registry_grant};
-use swarm_protocol::{images::ImageName, restriction::may_use_image_copy};
+use swarm_access::{Denial, StackNames, View, missing_registry_grant};
+use swarm_protocol::images::ImageName;
 use swarm_types::{
     access::{GrantKind, Grants},
     validate::ImageReference,
@@ -40,5 +40,5 @@ pub(in crate::api) fn check_image(view: &View, name: &ImageName, reference: &Ima
         return Err(Denial(format!("{principal} may not use the registry {}; an admin grants it with `{command}`", reference.domain)));
     }
     // A deployer of the whole cluster may create the stack that owns the repository.
-    Ok(principal.rights.cluster || stacks.iter().any(|(stack, grants)| may_use_image_copy(stack, grants, name)))
+    Ok(principal.rights.cluster || stacks.iter().any(|(stack, grants)| StackNames::new(state, stack).may_use_image_copy(grants, name)))
 }

@@ -8,6 +8,7 @@ use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
 use swarm_types::{
     ContainerSpec, EndpointMode, ReplicatedService, ServiceSpec,
     access::ServiceAccount,
+    limits::{STATUS_TEXT_BYTES_MAX, truncate_status_text},
     validate::{
         MalformedSpec, check_container, check_container_form, check_endpoint, check_engine_networks, check_mode, check_mode_form,
         check_references, check_resources, check_resources_form, check_restart, check_service_name, check_update,
@@ -89,7 +90,15 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
     let expanded = templates::expand_sample(spec).map_err(ApiError::invalid_argument)?;
     check_references(&expanded)?;
     check_socket_target(spec, &expanded)?;
-    Ok(check_container(&expanded)?)
+    // The error may quote an expanded template, and a plan collects the errors of all its services.
+    check_container(&expanded).map_err(|error| {
+        let mut message = error.to_string();
+        if message.len() <= STATUS_TEXT_BYTES_MAX {
+            return error.into();
+        }
+        truncate_status_text(&mut message);
+        ApiError::invalid_argument(message)
+    })
 }
 
 fn check_socket_target(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), ApiError> {

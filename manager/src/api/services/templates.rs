@@ -1,7 +1,7 @@
 //! Expands a spec's templates with sample values, so that a mistake fails the request instead of the tasks.
 
 use crate::api::{ApiError, status::ApiResult};
-use swarm_protocol::Subject;
+use swarm_protocol::{Subject, restriction::EXPANDED_BYTES_MAX};
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{ContainerSpec, Mount, ServiceSpec};
 
@@ -30,38 +30,47 @@ pub(in crate::api) fn limit_count(spec: &ServiceSpec) -> ApiResult<()> {
 /// Returns the container spec of a sample task, or Docker's message for the first invalid template.
 pub(in crate::api) fn expand_sample(spec: &ServiceSpec) -> Result<ContainerSpec, String> {
     let mut container = spec.task_template.container_spec.clone().unwrap_or_default();
-    let data = sample_context(spec);
+    let mut sample = SampleTask { data: sample_context(spec), bytes_left: EXPANDED_BYTES_MAX };
     for entry in &mut container.env {
         let Some((name, value)) = entry.split_once('=') else { continue };
-        let value = expand(&data, value).map_err(|e| format!("expanding env failed: expanding env {entry:?}: {e}"))?;
+        let value = expand(&mut sample, value).map_err(|e| format!("expanding env failed: expanding env {entry:?}: {e}"))?;
         *entry = format!("{name}={value}");
     }
     for mount in &mut container.mounts {
-        expand_mount(&data, mount).map_err(|e| format!("expanding mounts failed: {e}"))?;
+        expand_mount(&mut sample, mount).map_err(|e| format!("expanding mounts failed: {e}"))?;
     }
-    container.hostname = expand(&data, &container.hostname).map_err(|e| format!("expanding hostname failed: {e}"))?;
+    container.hostname = expand(&mut sample, &container.hostname).map_err(|e| format!("expanding hostname failed: {e}"))?;
     Ok(container)
 }
 
-fn expand_mount(data: &Value, mount: &mut Mount) -> Result<(), String> {
-    mount.source = expand(data, &mount.source).map_err(|e| format!("expanding mount source {:?}: {e}", mount.source))?;
-    mount.target = expand(data, &mount.target).map_err(|e| format!("expanding mount target {:?}: {e}", mount.target))?;
+struct SampleTask {
+    data: Value,
+    /// All texts of the spec share these bytes.
+    bytes_left: usize,
+}
+
+fn expand_mount(sample: &mut SampleTask, mount: &mut Mount) -> Result<(), String> {
+    mount.source = expand(sample, &mount.source).map_err(|e| format!("expanding mount source {:?}: {e}", mount.source))?;
+    mount.target = expand(sample, &mount.target).map_err(|e| format!("expanding mount target {:?}: {e}", mount.target))?;
     let Some(options) = &mut mount.volume_options else { return Ok(()) };
     for (name, value) in &mut options.labels {
-        *value = expand(data, value).map_err(|e| format!("expanding volume label {name:?}: {e}"))?;
+        *value = expand(sample, value).map_err(|e| format!("expanding volume label {name:?}: {e}"))?;
     }
     for (name, value) in options.driver_config.iter_mut().flat_map(|driver| &mut driver.options) {
-        *value = expand(data, value).map_err(|e| format!("expanding volume driver option {name:?}: {e}"))?;
+        *value = expand(sample, value).map_err(|e| format!("expanding volume driver option {name:?}: {e}"))?;
     }
     Ok(())
 }
 
-fn expand(data: &Value, text: &str) -> Result<String, String> {
+fn expand(sample: &mut SampleTask, text: &str) -> Result<String, String> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
     }
     let template = swarm_template::service_template(text, &Functions::new()).map_err(|e| e.to_string())?;
-    template.limits(LIMITS).render(data).map_err(|e| e.to_string())
+    let limits = Limits { bytes_max: LIMITS.bytes_max.min(sample.bytes_left), ..LIMITS };
+    let expanded = template.limits(limits).render(&sample.data).map_err(|e| e.to_string())?;
+    sample.bytes_left = sample.bytes_left.saturating_sub(expanded.len());
+    Ok(expanded)
 }
 
 /// Returns the fields that agents provide to templates, with sample values.

@@ -18,6 +18,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
+use swarm_access::footprint;
 use swarm_protocol::{
     NetworkDelta, SharedNetworkDelta,
     proxy::{ProxyConfig, ProxyDelta, diff_maps},
@@ -30,6 +31,8 @@ use swarm_types::{NetworkId, NodeId, TaskState, claims::ClaimedCopy};
 const ENTRIES_MAX: usize = 4096;
 /// Limits the changes in all entries, at a few hundred bytes each. The newest entry is always kept.
 const CHANGES_MAX: usize = 1 << 16;
+/// A row counts as one more change for each such part of the names, ports and labels that a client has chosen.
+const CHANGE_BYTES: u64 = 512;
 
 /// The network changes of one committed log entry.
 #[derive(Debug)]
@@ -71,12 +74,13 @@ impl EntryEffect {
     /// `committed` must not be a snapshot. The caller starts a new journal for that.
     pub(crate) fn of(committed: &Committed, tables: &ClusterTables) -> Self {
         let rows = ChangedRows::of(committed);
-        let changes = rows.count();
         let mut networks = rows.network_ids();
         let state = &committed.state;
         let proxy = tables.proxy.after(state, &committed.events);
         networks.extend(proxy.is_some().then_some(*PROXY_NETWORK));
-        let on_networks = networks::deltas(state, &rows).into_iter().map(|(id, delta)| (id, delta.into())).collect();
+        let deltas = networks::deltas(state, &rows);
+        let changes = rows.count() + deltas.values().map(count_extra_changes).sum::<usize>();
+        let on_networks = deltas.into_iter().map(|(id, delta)| (id, delta.into())).collect();
         let data_paths = (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
         let entry = Entry { index: committed.index, networks: on_networks, moved: rows.nodes, data_paths, changes };
         let claims = tables.claims.after(state, &committed.events);
@@ -91,6 +95,13 @@ impl EntryEffect {
     pub(crate) fn changes_data_path(&self) -> bool {
         !self.entry.moved.is_empty() || self.hosts.is_some()
     }
+}
+
+fn count_extra_changes(delta: &NetworkDelta) -> usize {
+    let endpoints = delta.endpoints.iter().map(|row| footprint(&(&row.aliases, &row.host_ports)));
+    let services = delta.services.iter().map(|row| footprint(&(&row.aliases, &row.ports)));
+    let networks = delta.networks.iter().map(|row| footprint(&(&row.options, row.api.as_ref().map(|api| &api.labels))));
+    endpoints.chain(services).chain(networks).map(|bytes| usize::try_from(bytes / CHANGE_BYTES).unwrap_or(CHANGES_MAX)).sum()
 }
 
 /// The nodes whose tasks or configuration an entry changed; `None` means all.

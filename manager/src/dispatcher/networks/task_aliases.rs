@@ -8,13 +8,17 @@ use swarm_types::SharedSpec;
 /// The length of Docker's short container id, which is also the default host name.
 const SHORT_ID_CHARACTERS: usize = 12;
 
-/// A host name has at most 253 bytes, but its template may process longer labels.
+/// No query asks for a longer name, and each endpoint of the task would carry it.
+const DNS_NAME_BYTES_MAX: usize = 254;
+
+/// The template of a host name may process longer labels.
 const LIMITS: Limits = Limits { steps_max: 10_000, bytes_max: 1 << 14, depth_max: 100 };
 
 /// Returns the short container id and the host name from the spec.
 pub(crate) fn task_aliases(state: &State, task: &Task, spec: &SharedSpec, guest: Option<&str>) -> Vec<String> {
     let host_name = spec.template.container_spec.as_ref().map(|container| container.hostname.as_str());
     let host_name = host_name.filter(|name| !name.is_empty()).and_then(|name| expand_host_name(name, state, task, spec));
+    let host_name = host_name.filter(|name| name.len() <= DNS_NAME_BYTES_MAX);
     short_id(task).map(str::to_owned).into_iter().chain(resolvable_names(guest, &host_name)).collect()
 }
 

@@ -311,4 +311,4 @@ fn fallback_addrs(state: &State, except: NodeId) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

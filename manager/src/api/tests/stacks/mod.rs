@@ -4,6 +4,7 @@ mod autoscale;
 mod canary;
 mod deployments;
 mod host_access;
+mod neighbours;
 mod placement;
 mod plan_properties;
 mod plans;

@@ -8,6 +8,13 @@ use swarm_types::{
     Version,
 };
 
+/// Returns the first assignment of a session.
+pub(crate) fn complete_assignment(state: &State, node: NodeId) -> Assignment {
+    let mut sent = SentAssignments::default();
+    let update = sent.network_update(&mut Journal::new(state.clone()), state, node);
+    sent.assign(state, node, update).unwrap()
+}
+
 fn node(n: u8) -> NodeId {
     NodeId::from_random([n; 16])
 }
