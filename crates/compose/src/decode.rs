@@ -1,12 +1,17 @@
-//! Decodes YAML as the docker CLI does: its text encodings, its choice of the document, and its reading of numbers.
+//! Decodes YAML as the docker CLI does: its text encodings, its choice of the document, and its aliases.
 
 use crate::budget::{Budget, VALUE_COST, text_cost};
-use serde::de::{self, DeserializeSeed, VariantAccess as _, Visitor};
-use serde_norway::value::{Tag, TaggedValue};
+use crate::node::scalar;
+use crate::plain_scalar;
+use granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag};
+use serde_norway::value::TaggedValue;
 use serde_norway::{Mapping, Value};
+use std::collections::BTreeMap;
 
-/// The maps whose values Docker converts to strings.
-const STRING_MAPS: [&str; 5] = ["environment", "labels", "sysctls", "options", "driver_opts"];
+/// Limits the nesting, also through aliases. Each level recurses.
+const DEPTH_MAX: usize = 128;
+/// Aliases that multiply a file by more are an error, also without a budget.
+const REPLAYS_PER_EVENT_MAX: usize = 1000;
 /// A longer key path exceeds any budget, because each value below it gets a copy.
 const PATH_BYTES_MAX: usize = 512;
 
@@ -22,172 +27,133 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
 }
 
 /// Returns the first document, and whether a later one has content.
-pub(crate) fn first_document(text: &str, budget: Budget<'_>) -> Result<(Value, bool), serde_norway::Error> {
-    let decoder = ValueDecoder::new(text.trim_start_matches('\u{feff}'), budget);
-    let mut documents = serde_norway::Deserializer::from_str(decoder.source).map(|document| decoder.deserialize(document));
-    let first = documents.next().transpose()?;
-    Ok((first.unwrap_or_default(), documents.any(|document| !matches!(document, Ok(Value::Null)))))
+pub(crate) fn first_document(text: &str, budget: Budget<'_>) -> Result<(Value, bool), ScanError> {
+    let mut decoder = ValueDecoder::new(text, budget);
+    let first = decoder.next_value(0)?;
+    let mut others = std::iter::from_fn(|| decoder.next_value(0).transpose());
+    Ok((first.unwrap_or_default(), others.any(|document| !matches!(document, Ok(Value::Null)))))
 }
 
-/// Returns the first document. Each string that the text has verbatim carries its offset, for [`split_mark`].
+/// Returns the first document. Each scalar is a string that carries its line, for [`split_mark`].
 pub(crate) fn marked_document(text: &str, budget: Budget<'_>) -> Option<Value> {
-    ValueDecoder { marks_offsets: true, ..ValueDecoder::new(text, budget) }
-        .deserialize(serde_norway::Deserializer::from_str(text).next()?)
-        .ok()
+    ValueDecoder { marks_lines: true, ..ValueDecoder::new(text, budget) }.next_value(0).ok()?
 }
 
 pub(crate) fn split_mark(value: &Value) -> Option<(&str, usize)> {
-    let (text, offset) = value.as_str()?.rsplit_once('\0')?;
-    Some((text, offset.parse().ok()?))
+    let (text, line) = value.as_str()?.rsplit_once('\0')?;
+    Some((text, line.parse().ok()?))
 }
 
-/// Returns the string that Docker derives from an unquoted scalar that it reads as a number: `1e3` is 1000, and `022` is 18.
-pub(crate) fn number_text(plain: &str) -> Option<String> {
-    let unsigned = plain.strip_prefix(['+', '-']).unwrap_or(plain);
-    if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
-        return None;
-    }
-    let sign = if plain.starts_with('-') { -1_i8 } else { 1 };
-    let unsigned = unsigned.replace('_', "").to_ascii_lowercase();
-    let prefixed =
-        [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)].into_iter().find_map(|(prefix, radix)| Some((unsigned.strip_prefix(prefix)?, radix)));
-    let (digits, radix) = prefixed.unwrap_or((&unsigned, 10));
-    match u64::from_str_radix(digits, radix) {
-        Ok(number) if !digits.starts_with('+') => Some((i128::from(sign) * i128::from(number)).to_string()),
-        _ => unsigned.parse().ok().filter(|number: &f64| number.is_finite()).map(|number| float_text(f64::from(sign) * number)),
-    }
+/// Builds values from the parser's events. An alias replays the events of its anchor, so each copy pays and is read for its own key.
+struct ValueDecoder<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    events: Vec<(Event<'a>, Marker)>,
+    event_index: usize,
+    /// The index of the first event of each complete value with an anchor.
+    anchors: BTreeMap<usize, usize>,
+    replayed_count: usize,
+    /// The keys from the root, without merge keys.
+    path: Vec<String>,
+    budget: Budget<'a>,
+    marks_lines: bool,
 }
 
-/// Formats a number like Go's `%v`.
-fn float_text(number: f64) -> String {
-    let scientific = format!("{number:e}");
-    match scientific.split_once('e').map(|(mantissa, exponent)| (mantissa, exponent.parse::<i32>())) {
-        Some((mantissa, Ok(exponent))) if !(-4..6).contains(&exponent) => format!("{mantissa}e{exponent:+03}"),
-        _ => number.to_string(),
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Position {
-    StringMap,
-    StringMapValue,
-    Other,
-}
-
-/// Builds a [`Value`]. Unlike the decoder of `Value` itself, it can tell `022` from `"022"`.
-#[derive(Clone, Copy)]
-struct ValueDecoder<'de> {
-    source: &'de str,
-    position: Position,
-    budget: Budget<'de>,
-    /// The length of the key path.
-    path_bytes: usize,
-    marks_offsets: bool,
-}
-
-impl<'de> ValueDecoder<'de> {
-    fn new(source: &'de str, budget: Budget<'de>) -> Self {
-        Self { source, position: Position::Other, budget, path_bytes: 0, marks_offsets: false }
-    }
-
-    fn charge<E: de::Error>(self, cost: impl FnOnce() -> usize) -> Result<(), E> {
-        self.budget.charge(cost).map_err(E::custom)
-    }
-
-    fn below(self, key: &Value) -> Self {
-        let position = match key.as_str() {
-            Some("<<") => self.position,
-            _ if self.position == Position::StringMap => Position::StringMapValue,
-            Some(key) if STRING_MAPS.contains(&key) => Position::StringMap,
-            _ => Position::Other,
-        };
-        Self { position, path_bytes: self.path_bytes + crate::node::scalar(key).map_or(0, |key| key.len()), ..self }
-    }
-
-    /// `scalar` is a slice of the source.
-    fn offset_of(self, scalar: &str) -> Option<usize> {
-        scalar.as_ptr().addr().checked_sub(self.source.as_ptr().addr())
-    }
-
-    fn is_plain(self, scalar: &str) -> bool {
-        let before = self.offset_of(scalar).and_then(|offset| self.source.get(..offset));
-        before.is_some_and(|before| !before.ends_with(['"', '\'']) && !before.trim_end().ends_with("!!str"))
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for ValueDecoder<'de> {
-    type Value = Value;
-
-    fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        self.charge(|| if self.path_bytes > PATH_BYTES_MAX { usize::MAX } else { VALUE_COST })?;
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for ValueDecoder<'de> {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a 64-bit number or a quoted string")
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        Ok(if self.position == Position::StringMapValue && value.is_finite() { float_text(value).into() } else { value.into() })
-    }
-
-    fn visit_str<E: de::Error>(self, value: &str) -> Result<Value, E> {
-        self.charge(|| text_cost(value))?;
-        Ok(value.into())
-    }
-
-    fn visit_borrowed_str<E: de::Error>(self, value: &'de str) -> Result<Value, E> {
-        self.charge(|| text_cost(value))?;
-        if let Some(offset) = self.offset_of(value).filter(|_| self.marks_offsets) {
-            return Ok(format!("{value}\0{offset}").into());
+impl<'a> ValueDecoder<'a> {
+    fn new(text: &'a str, budget: Budget<'a>) -> Self {
+        // Docker's parser descends from libyaml, and these options select its behaviour.
+        let options = granit_parser::options! { block_scalar_eof_without_line_feed: true, bom_inside_document_as_content: true };
+        Self {
+            parser: Parser::new_from_str_with_options(text.trim_start_matches('\u{feff}'), options),
+            events: Vec::new(),
+            event_index: 0,
+            anchors: BTreeMap::new(),
+            replayed_count: 0,
+            path: Vec::new(),
+            budget,
+            marks_lines: false,
         }
-        let number = number_text(value).filter(|_| self.position == Position::StringMapValue && self.is_plain(value));
-        Ok(number.as_deref().unwrap_or(value).into())
     }
 
-    fn visit_seq<A: de::SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        std::iter::from_fn(|| items.next_element_seed(self).transpose()).collect::<Result<_, _>>().map(Value::Sequence)
-    }
-
-    fn visit_map<A: de::MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let mut map = Mapping::new();
-        while let Some(key) = entries.next_key_seed(Self { position: Position::Other, ..self })? {
-            if map.contains_key(&key) {
-                return Err(de::Error::custom(format!("duplicate entry with key {:?}", crate::node::scalar(&key).unwrap_or_default())));
+    /// Returns `None` at the end of a list, a map or the text.
+    fn next_value(&mut self, depth: usize) -> Result<Option<Value>, ScanError> {
+        let first_index = self.event_index;
+        let Some((event, mark)) = self.next_event()? else { return Ok(None) };
+        if depth > DEPTH_MAX {
+            return Err(ScanError::new(mark, "recursion limit exceeded"));
+        }
+        self.budget.charge(|| self.event_cost(&event)).map_err(|error| ScanError::new(mark, error.to_string()))?;
+        let (value, anchor_id) = match &event {
+            Event::Alias { anchor_id, .. } => return self.replay_anchor(*anchor_id, mark, depth),
+            Event::Scalar { value, style, anchor_id, tag, .. } => (self.decode_scalar(value, style, tag.as_deref(), mark)?, anchor_id),
+            Event::SequenceStart { anchor_id, .. } => {
+                (std::iter::from_fn(|| self.next_value(depth + 1).transpose()).collect::<Result<_, _>>()?, anchor_id)
             }
-            let value = entries.next_value_seed(self.below(&key))?;
-            map.insert(key, value);
-        }
-        Ok(map.into())
+            Event::MappingStart { anchor_id, .. } => (self.decode_map(depth + 1)?.into(), anchor_id),
+            _ => return Ok(None),
+        };
+        self.anchors.insert(*anchor_id, first_index);
+        Ok(Some(match event.tag().filter(|tag| tag.handle() == "!") {
+            Some(tag) => Value::Tagged(Box::new(TaggedValue { tag: serde_norway::value::Tag::new(tag.to_string()), value })),
+            None => value,
+        }))
     }
 
-    fn visit_enum<A: de::EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
-        let (tag, value) = tagged.variant::<String>()?;
-        self.charge(|| tag.len())?;
-        Ok(Value::Tagged(Box::new(TaggedValue { tag: Tag::new(format!("!{tag}")), value: value.newtype_variant_seed(self)? })))
+    fn next_event(&mut self) -> Result<Option<(Event<'a>, Marker)>, ScanError> {
+        self.replayed_count += usize::from(self.event_index < self.events.len());
+        while self.event_index == self.events.len() {
+            let Some((event, span)) = self.parser.next().transpose()? else { return Ok(None) };
+            if event.is_node() || matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. }) {
+                self.events.push((event, span.start));
+            }
+        }
+        self.event_index += 1;
+        Ok(Some(self.events[self.event_index - 1].clone()))
+    }
+
+    fn event_cost(&self, event: &Event<'_>) -> usize {
+        if self.path.iter().map(String::len).sum::<usize>() > PATH_BYTES_MAX {
+            return usize::MAX;
+        }
+        let texts = event.scalar().map_or(0, |(text, _)| text_cost(text)) + event.tag().map_or(0, |tag| tag.to_string().len());
+        if event.is_node() { VALUE_COST + texts } else { 0 }
+    }
+
+    fn replay_anchor(&mut self, anchor_id: usize, mark: Marker, depth: usize) -> Result<Option<Value>, ScanError> {
+        if self.replayed_count > self.events.len().saturating_mul(REPLAYS_PER_EVENT_MAX) {
+            return Err(ScanError::new(mark, "repetition limit exceeded"));
+        }
+        let first_index = *self.anchors.get(&anchor_id).ok_or_else(|| ScanError::new(mark, "an anchor contains its own alias"))?;
+        let next_index = std::mem::replace(&mut self.event_index, first_index);
+        let value = self.next_value(depth);
+        self.event_index = next_index;
+        value
+    }
+
+    fn decode_scalar(&self, text: &str, style: &ScalarStyle, tag: Option<&Tag>, mark: Marker) -> Result<Value, ScanError> {
+        if self.marks_lines {
+            return Ok(format!("{text}\0{}", mark.line()).into());
+        }
+        let is_string = match tag.and_then(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:")).as_deref() {
+            Some("binary") => return Err(ScanError::new(mark, "the tag !!binary is not supported")),
+            Some(name) => name == "str",
+            None => !matches!(style, ScalarStyle::Plain { .. }),
+        };
+        let text = if matches!(style, ScalarStyle::Plain { implicit: true, .. }) { "" } else { text };
+        Ok(if is_string { text.into() } else { plain_scalar::resolve(&self.path, text) })
+    }
+
+    fn decode_map(&mut self, depth: usize) -> Result<Mapping, ScanError> {
+        let mut map = Mapping::new();
+        let key_count = self.path.len();
+        while let Some(key) = self.next_value(depth)? {
+            let name = scalar(&key).unwrap_or_default();
+            if map.contains_key(&key) {
+                return Err(ScanError::new(self.events[self.event_index - 1].1, format!("duplicate entry with key {name:?}")));
+            }
+            self.path.extend((name != "<<").then_some(name));
+            map.insert(key, self.next_value(depth)?.unwrap_or_default());
+            self.path.truncate(key_count);
+        }
+        Ok(map)
     }
 }

@@ -21,6 +21,7 @@ mod node;
 mod normalize;
 mod options;
 mod parse;
+mod plain_scalar;
 mod project;
 mod render;
 pub mod short;

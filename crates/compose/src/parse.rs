@@ -30,10 +30,10 @@ pub(crate) struct Document {
 /// Without `lookup`, variables are not interpolated.
 pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>, budget: Budget<'_>) -> Result<Document> {
     budget.charge(|| scan_cost(text))?;
-    let yaml = |error: serde_norway::Error| ComposeError::Yaml {
+    let yaml = |error: granit_parser::ScanError| ComposeError::Yaml {
         file: file.to_owned(),
-        reason: error.to_string(),
-        line: error.location().map(|at| at.line()),
+        reason: format!("{} at line {} column {}", error.info(), error.marker().line(), error.marker().col() + 1),
+        line: Some(error.marker().line()),
     };
     let (mut value, has_more) = decode::first_document(text, budget).map_err(yaml)?;
     apply_merge_keys(&mut value).map_err(|reason| ComposeError::Yaml { file: file.to_owned(), reason: reason.to_owned(), line: None })?;

@@ -1,6 +1,7 @@
 //! Writes YAML like `docker stack config`: indented lists, a fixed key order, and quotes around ambiguous strings.
 
 use crate::node::scalar;
+use crate::plain_scalar;
 use serde_norway::{Mapping, Value};
 
 const INDENT: usize = 2;
@@ -126,12 +127,14 @@ fn is_ambiguous(text: &str) -> bool {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:~".contains(&byte));
     let is_sexagesimal = text.contains(':') && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._:".contains(&byte));
     let is_octal = text.bytes().all(|byte| byte.is_ascii_digit());
-    is_plain
-        && (is_sexagesimal
-            || is_octal
-            || crate::decode::number_text(text).is_some()
-            || BOOLEANS.iter().any(|boolean| text.eq_ignore_ascii_case(boolean))
-            || !matches!(serde_norway::from_str(text), Ok(Value::String(_))))
+    let is_date = text.split_once('-').is_some_and(|(year, rest)| year.len() == 4 && year.parse::<u16>().is_ok() && rest.contains('-'));
+    is_date
+        || is_plain
+            && (is_sexagesimal
+                || is_octal
+                || plain_scalar::number_text(text).is_some()
+                || BOOLEANS.iter().any(|boolean| text.eq_ignore_ascii_case(boolean))
+                || !plain_scalar::resolve(&[], text).is_string())
 }
 
 fn quoted(text: &str) -> String {
@@ -210,8 +213,9 @@ volumes:
         fn output_round_trips(value in any_value()) {
             let root: Mapping = [(Value::from("x-a"), value)].into_iter().collect();
             let text = text(&root);
-            let read: Mapping = serde_norway::from_str(&text).map_err(|error| TestCaseError::fail(format!("{error}:\n{text}")))?;
-            prop_assert_eq!(read, root, "{}", text);
+            let (read, _) = crate::decode::first_document(&text, crate::Budget::default())
+                .map_err(|error| TestCaseError::fail(format!("{error}:\n{text}")))?;
+            prop_assert_eq!(read, Value::from(root), "{}", text);
         }
     }
 }

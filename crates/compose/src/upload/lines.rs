@@ -13,7 +13,6 @@ use swarm_types::deploy::Diagnostic;
 #[derive(Default)]
 pub(super) struct LineIndex {
     entries: Vec<LineEntry>,
-    line_ends: Vec<usize>,
 }
 
 struct LineEntry {
@@ -28,30 +27,29 @@ struct LineEntry {
 impl LineIndex {
     /// The index of a malformed file is empty. The error of the parser has its own line.
     pub(super) fn new(text: &str, budget: Budget<'_>) -> Self {
-        let text = text.trim_start_matches('\u{feff}');
-        let mut index = Self { entries: Vec::new(), line_ends: text.match_indices('\n').map(|(at, _)| at).collect() };
+        let mut index = Self::default();
         index.add_value("", &marked_document(text, budget).unwrap_or_default());
         index
     }
 
     fn add_value(&mut self, path: &str, value: &Value) {
         let join = |key: &str| if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
-        if let Some((text, offset)) = split_mark(value) {
-            self.add_entry(path, text, offset);
+        if let Some((text, line)) = split_mark(value) {
+            self.add_entry(path, text, line);
         }
         for (index, item) in value.as_sequence().into_iter().flatten().enumerate() {
             let path = join(&index.to_string());
-            if let Some((_, offset)) = item.as_mapping().and_then(|map| split_mark(map.keys().next()?)) {
-                self.add_entry(&path, "", offset);
+            if let Some((_, line)) = item.as_mapping().and_then(|map| split_mark(map.keys().next()?)) {
+                self.add_entry(&path, "", line);
             }
             self.add_value(&path, item);
         }
         let mut merged = Vec::new();
-        for ((key, offset), inner) in value.as_mapping().into_iter().flatten().filter_map(|(key, inner)| Some((split_mark(key)?, inner))) {
+        for ((key, line), inner) in value.as_mapping().into_iter().flatten().filter_map(|(key, inner)| Some((split_mark(key)?, inner))) {
             if key == "<<" {
                 merged.extend(inner.as_sequence().map_or(std::slice::from_ref(inner), Vec::as_slice));
             } else {
-                self.add_entry(&join(key), "", offset);
+                self.add_entry(&join(key), "", line);
                 self.add_value(&join(key), inner);
             }
         }
@@ -59,10 +57,9 @@ impl LineIndex {
         merged.into_iter().for_each(|inner| self.add_value(path, inner));
     }
 
-    fn add_entry(&mut self, path: &str, text: &str, offset: usize) {
+    fn add_entry(&mut self, path: &str, text: &str, line: usize) {
         let keys = path.strip_prefix("services.").unwrap_or_default().split('.').skip(1);
         let option = Vec::from_iter(keys.filter(|key| key.parse::<usize>().is_err())).join(".");
-        let line = self.line_ends.partition_point(|end| *end < offset) + 1;
         self.entries.push(LineEntry { path: path.to_owned(), option, text: text.to_owned(), line });
     }
 
