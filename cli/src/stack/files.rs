@@ -3,13 +3,17 @@
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
+use crate::query::Filters;
 use crate::service::environment::{open_error, process_variable};
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use swarm_client::paths;
-use swarm_compose::{LoadOptions, Project, Source, Stack, decode_text, load};
+use swarm_compose::{ComposeError, LoadOptions, NAMESPACE_LABEL, Project, Source, Stack, decode_text, load};
 use swarm_types::deploy::StackSource;
 use swarm_types::host_access::{HostOption, StackHostAccess};
+use swarm_types::{Service, ServiceSpec};
 
 /// The environment variable that lists enabled profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
@@ -43,7 +47,11 @@ impl FileFlags {
         if project.has_host_keys() {
             project.host_options = select_options(cli.api.find(&paths::inspect_stack_host_access(name)).await?.unwrap_or_default());
         }
-        let stack = project.stack(name, &load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
+        let stack = project.stack(name, &load_options(&[])).map_err(|error| fail_with_warnings(&error, &project.warnings))?;
+        if stack.has_host_addresses() {
+            let deployed = list_deployed_specs(name, cli).await?;
+            stack.check_host_addresses(|name| deployed.get(name)).map_err(|error| fail_with_warnings(&error, &project.warnings))?;
+        }
         stack.warnings.iter().for_each(|warning| warn(warning));
         let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !stack.has_inline_secret);
         Ok((stack, single.map(|[Source { text, .. }]| StackSource { text })))
@@ -63,7 +71,7 @@ impl FileFlags {
     fn merge(&self, sources: &[Source], interpolate: bool) -> CliResult<Project> {
         let profiles = self.profiles();
         let load_options = LoadOptions { interpolate, ..load_options(&profiles) };
-        load(sources, &load_options).map_err(|error| CliError::new(error.to_string()))
+        load(sources, &load_options).map_err(|failure| fail_with_warnings(&failure.error, &failure.warnings))
     }
 
     fn profiles(&self) -> Vec<String> {
@@ -73,13 +81,29 @@ impl FileFlags {
     }
 }
 
+/// Prints the warnings, because an unset variable or an ignored `.env` may be the cause of the error.
+pub(super) fn fail_with_warnings(error: &ComposeError, warnings: &[String]) -> CliError {
+    warnings.iter().for_each(|warning| warn(warning));
+    CliError::new(error.to_string())
+}
+
+/// Returns the services of the stack by their names.
+pub(super) async fn list_deployed_specs(stack: &str, cli: &Cli) -> CliResult<BTreeMap<String, ServiceSpec>> {
+    let filters = Filters::from_flags(&[format!("label={NAMESPACE_LABEL}={stack}")]);
+    let services: Vec<Service> = cli.api.get(&filters.url("/services", &[])).await?;
+    Ok(services.into_iter().map(|service| (service.spec.name.clone(), service.spec)).collect())
+}
+
 /// Gives the compose loader access to this host's environment variables and files.
 pub(super) fn load_options(profiles: &[String]) -> LoadOptions<'_> {
     LoadOptions { variables: &process_variable, read: &read, interpolate: true, budget: swarm_compose::Budget::default(), profiles }
 }
 
+/// The loader may ask for a file several times, and a pipe such as `/dev/stdin` yields its content only once.
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| swarm_client::go_reason(&error))
+    static CONTENTS: Mutex<BTreeMap<PathBuf, Result<Vec<u8>, String>>> = Mutex::new(BTreeMap::new());
+    let mut contents = CONTENTS.lock().expect("reading a file does not panic");
+    contents.entry(path.to_owned()).or_insert_with(|| std::fs::read(path).map_err(|error| swarm_client::go_reason(&error))).clone()
 }
 
 /// Reads a file. `-` means standard input, but only as the first file.

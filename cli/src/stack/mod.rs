@@ -143,7 +143,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             invocation.no_args(&args.args)?;
             let interpolate = !args.skip_interpolation.unwrap_or_default();
             let project = args.files.load(interpolate)?;
-            let to_cli_error = |error: swarm_compose::ComposeError| CliError::new(error.to_string());
+            let to_cli_error = |error: swarm_compose::ComposeError| files::fail_with_warnings(&error, &project.warnings);
             let load_options = LoadOptions { interpolate, ..files::load_options(&[]) };
             let text = project.to_yaml(&load_options).map_err(to_cli_error)?;
             project.ignored_option_warnings(&load_options).map_err(to_cli_error)?.iter().for_each(|warning| warn(warning));

@@ -142,13 +142,45 @@ fn stack_config_output_deploys_from_any_directory() {
     let run = daemon.run(&format!("stack config --skip-interpolation -c {path}"));
     assert_eq!(run, CliOutput::ok("version: \"3.13\"\nservices:\n  a:\n    image: x:$HOME\n    ports:\n      - ${P:-80}:80\n"));
 
-    let path = file(&dir, "services: {a: {image: x, ports: ['127.0.0.1:80:81'], command: 'a $$b', volumes: ['./d:/d']}}");
+    let path = file(&dir, "services: {a: {image: x, ports: ['80:81'], command: 'a $$b', volumes: ['./d:/d']}}");
     let run = daemon.run(&format!("stack config -c {path}"));
-    assert_eq!(run.err, "ignoring IP-address (127.0.0.1:80:81/tcp) service will listen on '0.0.0.0'\n");
     let elsewhere = tempfile::tempdir().expect("the temp directory is writable");
     let run = daemon.run(&format!("stack deploy --detach=true --resolve-image never -c {} s", file(&elsewhere, &run.out)));
     assert_eq!(run, CliOutput::ok("Creating service s_web\n"));
     let container = &last_body(&daemon)["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"];
     assert_eq!(container["Args"], json!(["a", "$b"]));
     assert_eq!(container["Mounts"][0]["Source"], json!(dir.path().join("d")));
+}
+
+#[test]
+fn a_port_with_a_host_address_is_an_error_unless_it_is_published() {
+    let daemon = FakeDaemon::new(|request: &Request| {
+        let spec = json!({"Name": "s_db", "EndpointSpec": {"Ports": [{"PublishedPort": 80, "TargetPort": 81}]}});
+        let time = "2026-01-01T00:00:00Z";
+        let services = json!([{"ID": "a".repeat(25), "Version": {"Index": 1}, "CreatedAt": time, "UpdatedAt": time, "Spec": spec}]);
+        Some((200, if request.route == "GET /services" { services } else { json!({"Number": 1}) }.to_string()))
+    });
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let run = |command: &str, service: &str| {
+        let path = file(&dir, &format!("services: {{{service}: {{image: x, ports: ['127.0.0.1:80:81']}}}}"));
+        daemon.run(&format!("stack {command} --resolve-image never -c {path} s")).err
+    };
+    for command in ["plan", "deploy --detach"] {
+        let error = run(command, "new");
+        assert!(error.contains("port 127.0.0.1:80:81/tcp would be open to other hosts") && daemon.writes().is_empty(), "{error}");
+    }
+    assert_eq!(run("deploy --detach", "db"), "ignoring IP-address (127.0.0.1:80:81/tcp) service will listen on '0.0.0.0'\n");
+    assert_eq!(daemon.writes().len(), 1);
+}
+
+#[test]
+fn an_ignored_dot_env_is_named_also_before_an_error() {
+    let daemon = daemon();
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    std::fs::write(dir.path().join(".env"), "SHOP_TAG=hidden").expect("writing succeeds");
+    for tag in ["${SHOP_TAG:-1}", "${SHOP_TAG:?}", "$SHOP_TAG"] {
+        let path = file(&dir, &format!("services: {{a: {{image: 'x:{tag}'}}}}"));
+        let error = daemon.run(&format!("stack plan -c {path} s")).err;
+        assert!(error.contains("set these variables: SHOP_TAG") && !error.contains("hidden"), "{error}");
+    }
 }

@@ -28,6 +28,11 @@ pub enum ComposeError {
     Forbidden { keys: Vec<String> },
     #[error("service {service}: {reason}")]
     Service { service: String, reason: String },
+    #[error(
+        "service {service}: port {port} would be open to other hosts, because a swarm publishes on all addresses; remove the port, \
+         which the services on its networks do not need, or remove the address to accept this"
+    )]
+    HostAddress { service: String, port: String },
     #[error("invalid image reference for service {service}: {reason}")]
     Image { service: String, reason: String },
     #[error("service {service} extends itself through {through}")]

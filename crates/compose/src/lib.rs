@@ -6,7 +6,7 @@
 //!
 //! A file that `docker stack deploy` accepts yields the same tasks here, so that both clients can deploy it in turn. An option that Docker
 //! ignores is therefore ignored here too, even if services support it. The exceptions are `depends_on`, `build`, the keys of sidecars,
-//! and the keys that host access allows.
+//! and the keys that host access allows. Where `docker stack` loses a value, the crate follows Compose and warns (`load/docker_stack.rs`).
 //!
 //! On a manager the crate reads only the request (`upload/`). Each step that can multiply its input first pays from a budget.
 
@@ -14,13 +14,9 @@ mod budget;
 mod decode;
 pub mod env_file;
 mod error;
-mod interpolate;
 mod load;
-mod merge;
 mod node;
-mod normalize;
 mod options;
-mod parse;
 mod plain_scalar;
 mod project;
 mod render;
@@ -33,9 +29,8 @@ mod yaml;
 pub use budget::Budget;
 pub use decode::decode_text;
 pub use error::ComposeError;
-pub use interpolate::Lookup;
-pub use load::{Source, load};
-pub use options::{LoadOptions, ReadFile};
+pub use load::{LoadError, Source, load};
+pub use options::{LoadOptions, Lookup, ReadFile};
 pub use project::{Project, clean_path};
 pub use stack::{Build, Dockerfile, IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, ServiceBuild, Stack};
 pub use upload::Upload;

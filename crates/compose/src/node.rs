@@ -137,14 +137,12 @@ impl<'a> Node<'a> {
         swarm_template::size::memory_bytes(&self.text()?).map_err(|error| self.invalid(error.to_string()))
     }
 
-    /// Parses a file mode. Both `0440` and `"0440"` are octal.
+    /// Parses a file mode. `0440` and every string are octal. The number `440` is decimal, as in Docker.
     pub(crate) fn mode(&self) -> Result<u32> {
         match self.value {
             Value::String(text) => {
                 let text = text.trim();
-                let octal = text.strip_prefix("0o").or_else(|| text.strip_prefix('0')).filter(|digits| !digits.is_empty());
-                let mode = octal.map_or_else(|| text.parse().ok(), |digits| u32::from_str_radix(digits, 8).ok());
-                mode.ok_or_else(|| self.must_be("a file mode"))
+                u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8).map_err(|_| self.must_be("an octal file mode"))
             }
             _ => self.integer(),
         }
@@ -193,7 +191,7 @@ mod tests {
         assert_eq!(read("\"0440\""), Ok(0o440));
         assert_eq!(read("0o440"), Ok(0o440));
         assert_eq!(read("288"), Ok(0o440));
-        assert_eq!(read("rw"), Err("a must be a file mode".into()));
+        assert_eq!(read("rw"), Err("a must be an octal file mode".into()));
         assert!(Node::new("a", &value("yes")).boolean().expect("a boolean"));
         assert_eq!(Node::new("a", &value("\"3\"")).integer::<u64>().expect("a number"), 3);
         assert_eq!(Node::new("a", &value("-3")).integer::<u64>().expect_err("below zero").to_string(), "a must be an integer");

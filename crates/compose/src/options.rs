@@ -1,8 +1,10 @@
 //! The caller's settings, and its callbacks for files and environment variables.
 
 use crate::budget::Budget;
-use crate::interpolate::Lookup;
 use std::path::Path;
+
+/// Looks up an environment variable.
+pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Reads a file. The error is a message for the user.
 pub type ReadFile<'a> = &'a dyn Fn(&Path) -> Result<Vec<u8>, String>;

@@ -4,7 +4,7 @@ use crate::error::Result;
 use crate::node::{Node, scalar};
 use crate::short::volume::IGNORED_OPTIONS;
 use crate::stack::build::is_remote_context;
-use crate::stack::{context::external, environment, unsupported};
+use crate::stack::{context::external, environment, ports, unsupported};
 use crate::{LoadOptions, Project, yaml};
 use serde_norway::{Mapping, Value};
 
@@ -47,7 +47,7 @@ fn resolve_sections(project: &Project, load_options: &LoadOptions<'_>) -> Result
 fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str, value: &mut Value) -> Result<()> {
     let node = Node::new(path, value);
     unsupported::check_service_keys(&node)?;
-    let variables = load_options.interpolate.then(|| environment::variables(project, load_options, &node)).transpose()?;
+    let variables = load_options.interpolate.then(|| environment::variables(&project.dir, load_options, &node)).transpose()?;
     let Value::Mapping(service) = value else { return Ok(()) };
     if let Some(variables) = variables {
         service.remove("env_file");
@@ -91,8 +91,13 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
             }
         }
     }
-    for port in items(service, "ports") {
-        port.remove("host_ip");
+    for port in service.get_mut("ports").and_then(Value::as_sequence_mut).into_iter().flatten() {
+        // The output keeps a host address, so that its deployment is checked too. `docker stack` accepts one only in the short form.
+        match ports::short_form_with_address(&Node::new(format!("{path}.ports"), port))? {
+            Some(text) if port["name"].is_null() && (port["mode"].is_null() || port["mode"] == "ingress") => *port = text.into(),
+            Some(_) => {}
+            None => drop(port.as_mapping_mut().and_then(|port| port.remove("host_ip"))),
+        }
     }
     for section in ["secrets", "configs"] {
         for reference in items(service, section) {

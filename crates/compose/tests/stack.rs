@@ -202,7 +202,7 @@ fn ignored_options_cause_warnings() {
     assert_eq!(
         stack.warnings,
         [
-            "Ignoring unsupported options: networks.ipv4_address, restart\n",
+            "Ignoring unsupported options: networks.ipv4_address\n",
             "Ignoring deprecated options:\n\ncontainer_name: Setting the container name is not supported.\n",
             "network n: network.external.name is deprecated. Please set network.name with external: true",
         ]
@@ -301,7 +301,8 @@ fn rendered_file_resolves_variables_and_paths() {
     for part in [
         "version: \"3.8\"\nservices:\n  job:\n    deploy:\n      mode: replicated-job\n      replicas: 2\n    image: job:1\n  web:\n",
         "    environment:\n      A: own\n      B: \"2\"\n      D: null\n",
-        "      - mode: ingress\n        target: 80\n        published: 80\n        protocol: tcp\n",
+        "      - mode: ingress\n        target: 80\n        published: 8080\n        protocol: tcp\n",
+        "      - 10.1.1.1:80:80/tcp\n",
         "      - type: bind\n        source: /app/conf\n        target: /etc/conf\n",
         "      - source: key\n        target: /k\n        uid: \"1\"\n        mode: 256\n",
         "  outer:\n    name: there\n    external: true\n  unused: {}\n",
@@ -444,4 +445,48 @@ fn an_unknown_mount_option_is_only_reported() {
 #[test]
 fn included_paths_are_interpolated() {
     assert_eq!(stack("include: ['part${TAG}.yml']").expect("the file is valid").spec.services[0].spec.name, "s_b");
+}
+
+#[test]
+fn a_port_with_a_host_address_must_already_be_published() {
+    let file = |port: &str| format!("services: {{db: {{image: x, ports: [{port}]}}}}");
+    for (port, deployed, is_accepted) in [
+        ("'127.0.0.1:5432:5432'", "", false),
+        ("'[::1]:80:80'", "", false),
+        ("'10.0.0.1::80'", "", false),
+        ("{host_ip: 127.0.0.1, target: 80, mode: host}", "", false),
+        ("'127.0.0.1:80-81:80-81'", "'80:80'", false),
+        ("'127.0.0.1:80:81'", "'80:80'", false),
+        ("'127.0.0.1:80:80/udp'", "'80:80'", false),
+        ("'127.0.0.1:80:80'", "{published: 80, target: 80, mode: host}", false),
+        ("'127.0.0.1:80:80', '81:81'", "'80:80'", true),
+        ("'127.0.0.1::80'", "80", true),
+        ("'0.0.0.0:80:80', '[::]:81:81'", "", true),
+    ] {
+        let old = stack(&file(deployed)).unwrap().spec.services.remove(0).spec;
+        let rendered = with(&[&file(port)], |project, options| project.to_yaml(options)).unwrap().unwrap();
+        for text in [file(port), rendered] {
+            let new = stack(&text).unwrap();
+            assert_eq!(new.check_host_addresses(|name| (name == old.name).then_some(&old)).is_ok(), is_accepted, "{text}");
+            assert_eq!(new.warnings.is_empty(), port.contains("0.0.0.0"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn restart_causes_a_warning_only_if_the_task_restarts_against_it() {
+    let warnings = |keys: &str| stack(&format!("services: {{a: {{image: x, restart: {keys}}}}}")).unwrap().warnings;
+    let as_migration = "no}, b: {image: x, depends_on: {a: {condition: service_completed_successfully}}";
+    for keys in ["always", "unless-stopped", "'on-failure:3'", "no, deploy: {restart_policy: {condition: none}}", as_migration] {
+        assert!(warnings(keys).is_empty(), "{keys}");
+    }
+    assert!(warnings("no")[0].starts_with("Ignoring services.a.restart: "));
+}
+
+#[test]
+fn aliases_have_limits_without_a_budget() {
+    assert!(error("x-a: &a [*a]").contains("contains its own alias"));
+    let chain = |count, item: &dyn Fn(usize) -> String| format!("x-a: [&a0 a{}]", String::from_iter((0..count).map(item)));
+    assert!(error(&chain(130, &|at| format!(", &a{} [*a{at}]", at + 1))).contains("recursion limit"));
+    assert!(error(&chain(14, &|at| format!(", &a{} [*a{at}, *a{at}]", at + 1))).contains("repetition limit"));
 }

@@ -57,7 +57,10 @@ fn each_error_and_warning_has_its_line() {
         (false, "    links: [db] # here"),
         (false, "name: shop # here"),
         (false, "    depends_on:\n      - db # here"),
-        (false, "    ports:\n      - 81:81\n      - 127.0.0.1:80:80 # here"),
+        (false, "    user: $UNSET # here"),
+        (false, "    restart: no # here"),
+        (false, "    environment:\n      - A=${A:-p$$w} # here"),
+        (true, "    ports:\n      - 81:81\n      - 127.0.0.1:80:80 # here"),
         (false, "volumes:\n  data: # here\n    external: {name: old}"),
     ] {
         let text = format!("{WEB}{rest}\n");
@@ -84,6 +87,14 @@ fn sent_files_and_variables_are_read() {
 }
 
 #[test]
+fn the_dot_env_of_an_included_file_is_named_without_its_values() {
+    let files = [("sub/web.yml", "services: {web: {image: 'web:${TAG:-1}'}}"), ("sub/.env", "TAG=hidden")];
+    let diagnostics = convert("include: [sub/web.yml]", &files, &[]).1;
+    assert_eq!(diagnostics[0].message, "Ignoring sub/.env, as `docker stack` does. To use its values, set these variables: TAG");
+    assert_eq!(convert("include: [sub/web.yml]", &files, &[("TAG", "2")]).1, []);
+}
+
+#[test]
 fn a_small_file_cannot_ask_for_much_work() {
     let repeat = |count: usize, item: &dyn Fn(usize) -> String| Vec::from_iter((0..count).map(item)).join(", ");
     let list = |count: usize, item: &str| vec![item; count].join(", ");
@@ -92,16 +103,18 @@ fn a_small_file_cannot_ask_for_much_work() {
     for rest in [
         format!("x-a: &a {words}\nx-b: [{}]", list(50, "*a")),
         format!("    command: [{}]", list(50, "$WORDS")),
+        format!("    command: [{}]", list(50, "$IN_FILE")),
         format!("    env_file: [{}]", list(50, "{path: lines, required: false}")),
         format!("    command: {words}\n{}", String::from_iter((0..50).map(|index| format!("  s{index}: {{extends: web}}\n")))),
         format!("  db: {{extends: web, dns: [{}]}}", repeat(5000, &|index| index.to_string())),
-        format!("    volumes: [{}]\nvolumes: {{v: {{labels: [{}]}}}}", list(100, "'v:/v'"), list(2500, "a")),
+        format!("    volumes: [{}]\nvolumes: {{v: {{labels: [{}]}}}}", list(100, "'v:/v'"), repeat(2500, &|index| format!("a{index}"))),
         "    ports: [1-65535]".to_owned(),
         "    ports: [{target: 1, published: 1-65535}]".to_owned(),
         format!("    labels: {{{}: a}}", "k".repeat(600)),
         "#".repeat(1 << 20),
     ] {
-        let error = error_of(convert(&format!("{WEB}{rest}"), &[("lines", &lines)], &[("WORDS", &words)]));
+        let error =
+            error_of(convert(&format!("{WEB}{rest}"), &[("lines", &lines), (".env", &format!("IN_FILE={words}"))], &[("WORDS", &words)]));
         assert!(error.contains("too complex"), "{rest:.60}: {error}");
     }
     let nested = format!("{WEB}    user: {}{}", "${A:-".repeat(40), "}".repeat(40));

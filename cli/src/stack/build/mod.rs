@@ -7,12 +7,10 @@ mod upload;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_to_stderr, warn};
-use crate::query::Filters;
 use anstyle::Style;
 use context::BuildContext;
 use std::collections::BTreeSet;
-use swarm_compose::{Build, NAMESPACE_LABEL, Stack};
-use swarm_types::Service;
+use swarm_compose::{Build, Stack};
 use swarm_types::deploy::BUILD_PATH;
 
 /// Builds one image after the other, and pins the services to them.
@@ -60,9 +58,8 @@ pub(super) async fn keep_deployed_images(stack: &mut Stack, name: &str, cli: &Cl
     if stack.builds.is_empty() {
         return Ok(());
     }
-    let filters = Filters::from_flags(&[format!("label={NAMESPACE_LABEL}={name}")]);
-    let deployed: Vec<Service> = cli.api.get(&filters.url("/services", &[])).await?;
-    let warnings = stack.keep_deployed_images(|name| deployed.iter().map(|service| &service.spec).find(|spec| spec.name == name));
+    let deployed = super::files::list_deployed_specs(name, cli).await?;
+    let warnings = stack.keep_deployed_images(|name| deployed.get(name));
     warnings.map_err(|error| error.to_string())?.iter().for_each(|warning| warn(warning));
     Ok(())
 }

@@ -3,8 +3,10 @@
 use super::context::StackContext;
 use crate::error::Result;
 use crate::node::Node;
-use crate::{ComposeError, LoadOptions, Project, env_file};
+use crate::project::resolve_path;
+use crate::{ComposeError, LoadOptions, env_file};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// Returns sorted `KEY=VALUE` entries, with a bare `KEY` for a variable without a value.
 pub(super) fn for_service(context: &StackContext<'_>, service: &Node<'_>) -> Result<Vec<String>> {
@@ -12,13 +14,13 @@ pub(super) fn for_service(context: &StackContext<'_>, service: &Node<'_>) -> Res
         Some(value) => format!("{key}={value}"),
         None => key,
     };
-    let mut lines: Vec<String> = variables(context.project, context.load_options, service)?.into_iter().map(line).collect();
+    let mut lines: Vec<String> = variables(&context.project.dir, context.load_options, service)?.into_iter().map(line).collect();
     // Docker sorts whole entries, so `A2=` precedes `A=`. A different order would change the spec and restart the tasks.
     lines.sort();
     Ok(lines)
 }
 
-pub(crate) fn variables(project: &Project, load_options: &LoadOptions<'_>, service: &Node<'_>) -> Result<BTreeMap<String, Option<String>>> {
+pub(crate) fn variables(dir: &Path, load_options: &LoadOptions<'_>, service: &Node<'_>) -> Result<BTreeMap<String, Option<String>>> {
     let mut all: BTreeMap<String, Option<String>> = BTreeMap::new();
     let lookup = |key: &str| (load_options.variables)(key);
     for file in service.get("env_file").map_or_else(|| Ok(Vec::new()), |node| node.items())? {
@@ -26,7 +28,7 @@ pub(crate) fn variables(project: &Project, load_options: &LoadOptions<'_>, servi
         if let Some(format) = file.get("format").map(|node| node.text()).transpose()?.filter(|format| format != "raw") {
             return Err(file.invalid(format!("unsupported env_file format {format:?}")));
         }
-        let path = project.path(&file.get("path").map_or_else(|| Err(file.invalid("must have a path")), |path| path.text())?);
+        let path = resolve_path(dir, &file.get("path").map_or_else(|| Err(file.invalid("must have a path")), |path| path.text())?);
         match (load_options.read)(&path) {
             Ok(bytes) => {
                 let name = path.display().to_string();

@@ -10,6 +10,7 @@ mod host_access;
 mod mounts;
 mod networks;
 mod payloads;
+pub(crate) mod ports;
 mod service;
 mod sidecar;
 pub(crate) mod unsupported;
@@ -23,6 +24,7 @@ use crate::node::Node;
 use crate::{LoadOptions, Project};
 use context::StackContext;
 use dependencies::DependencyGraph;
+use ports::HostAddressPorts;
 use serde_norway::Value;
 use std::collections::BTreeMap;
 use swarm_types::ServiceSpec;
@@ -40,9 +42,21 @@ pub struct Stack {
     pub warnings: Vec<String>,
     /// Whether the text of the files holds the value of a secret. It must then not be stored.
     pub has_inline_secret: bool,
+    host_address_ports: Vec<HostAddressPorts>,
 }
 
 impl Stack {
+    /// Rejects a port with a host address, unless its service already publishes it. `deployed` finds a service by its name.
+    pub fn check_host_addresses<'a>(&self, deployed: impl Fn(&str) -> Option<&'a ServiceSpec>) -> Result<()> {
+        self.host_address_ports.iter().try_for_each(|ports| ports.reject_new(deployed(&ports.service_name)))
+    }
+
+    /// Whether [`Self::check_host_addresses`] needs the deployed services.
+    #[must_use]
+    pub fn has_host_addresses(&self) -> bool {
+        !self.host_address_ports.is_empty()
+    }
+
     /// Prepares a deployment that builds nothing. `deployed` finds a service by its name. Returns a warning for each of [`Self::builds`].
     pub fn keep_deployed_images<'a>(&mut self, deployed: impl Fn(&str) -> Option<&'a ServiceSpec>) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
@@ -75,6 +89,7 @@ impl Project {
             has_inline_secret: self.has_inline_secret(),
             spec: StackSpec { networks, secrets, configs, services },
             secret_sources: payloads::secret_sources(&context)?,
+            host_address_ports: HostAddressPorts::for_stack(&context)?,
             builds: build::for_stack(&context)?,
             warnings: unsupported::warnings(&context)?,
         })

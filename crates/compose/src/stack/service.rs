@@ -1,4 +1,4 @@
-//! Builds the spec of one service, including its published ports.
+//! Builds the spec of one service.
 
 use super::context::{IMAGE_LABEL, StackContext};
 use super::{container, deploy, networks};
@@ -6,7 +6,7 @@ use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use swarm_types::validate::{ImageReference, check_service_name};
-use swarm_types::{EndpointMode, EndpointSpec, PortConfig, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec};
+use swarm_types::{EndpointMode, EndpointSpec, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec};
 
 /// By default a migration is a replicated job with one attempt, as in Compose.
 pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_migration: bool) -> Result<ServiceSpec> {
@@ -40,52 +40,10 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_mi
     })
 }
 
-/// Returns the port options that have no effect.
-pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
-    let ports = service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())?;
-    Ok(ports.iter().flat_map(|port| port.present_keys("ports", &["app_protocol"])).collect())
-}
-
 fn endpoint(node: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<EndpointSpec> {
     let mode = deploy.and_then(|deploy| deploy.get("endpoint_mode"));
     let mode = mode.map(|mode| mode.text()?.to_lowercase().parse::<EndpointMode>().map_err(|error| mode.invalid(error.to_string())));
-    let mut ports = ports(node)?;
+    let mut ports = super::ports::for_service(node)?;
     ports.sort_by_key(|port| port.published_port);
     Ok(EndpointSpec { mode: mode.transpose()?, ports })
-}
-
-/// Returns the ports in file order.
-fn ports(service: &Node<'_>) -> Result<Vec<PortConfig>> {
-    let mut ports = Vec::new();
-    for item in service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())? {
-        ports.extend(port(&item)?);
-    }
-    Ok(ports)
-}
-
-/// Converts a port in long syntax. `published` may be a range.
-fn port(node: &Node<'_>) -> Result<Vec<PortConfig>> {
-    node.check_keys(&["name", "mode", "host_ip", "target", "published", "protocol", "app_protocol"])?;
-    let target = node.get("target").map_or_else(|| Err(node.invalid("must have a target")), |target| target.integer::<u16>())?;
-    let published = match node.get("published") {
-        None => 0..=0,
-        Some(published) => {
-            let text = published.text()?;
-            let range = if text.is_empty() { Some(0..=0) } else { crate::short::port::range(&text) };
-            range.ok_or_else(|| published.invalid(format!("invalid hostPort: {text}")))?
-        }
-    };
-    let word = |key: &str| node.get(key).map(|word| word.text().map(|text| (word, text))).transpose();
-    let protocol = word("protocol")?.map(|(node, text)| text.parse().map_err(|_| node.invalid(format!("invalid proto: {text}"))));
-    let publish_mode = word("mode")?.map(|(node, text)| {
-        text.parse().map_err(|_| node.invalid(format!("invalid publish mode value ({text}): must be either 'ingress' or 'host'")))
-    });
-    let port = PortConfig {
-        name: word("name")?.map(|(_, text)| text).unwrap_or_default(),
-        protocol: protocol.transpose()?.unwrap_or_default(),
-        target_port: target.into(),
-        published_port: 0,
-        publish_mode: publish_mode.transpose()?.unwrap_or_default(),
-    };
-    Ok(published.map(|published_port| PortConfig { published_port, ..port.clone() }).collect())
 }

@@ -54,6 +54,7 @@ const SUPPORTED: &[&str] = &[
     "memswap_limit",
     "pids_limit",
     "platform",
+    "restart",
 ];
 
 /// Keys without effect in a cluster, except where `host_access` converts them.
@@ -89,7 +90,6 @@ const IGNORED: &[&str] = &[
     "provider",
     "pull_policy",
     "pull_refresh_after",
-    "restart",
     "runtime",
     "security_opt",
     "shm_size",
@@ -159,7 +159,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
         ignored.extend(super::networks::ignored_keys(service)?);
         ignored.extend(super::deploy::ignored_keys(service)?);
         ignored.extend(super::mounts::ignored_keys(service)?);
-        ignored.extend(super::service::ignored_keys(service)?);
+        ignored.extend(super::ports::ignored_keys(service)?);
         ignored.extend(super::sidecar::ignored_keys(service));
     }
     let mut warnings = context.project.warnings.clone();
@@ -173,9 +173,27 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
         warnings.push(format!("Ignoring deprecated options:\n\n{}\n", deprecated.join("\n")));
     }
     warnings.extend(super::dependencies::warnings(context)?);
-    warnings.extend(context.project.host_ip_warnings()?);
+    for service in context.section("services").values() {
+        warnings.extend(super::ports::host_address_warnings(service)?);
+    }
+    warnings.extend(restart_warnings(context)?);
     warnings.extend(external_name_warnings(context)?);
     Ok(warnings)
+}
+
+/// `no` is the only value of `restart` that `docker stack` and this crate do not apply. A migration runs once without it.
+fn restart_warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
+    let services = context.section("services");
+    let mut migrations = BTreeSet::new();
+    for dependencies in services.values().filter_map(|service| service.get("depends_on")) {
+        let awaited = dependencies.entries()?.into_iter().filter(|(_, entry)| entry.value["condition"] == "service_completed_successfully");
+        migrations.extend(awaited.map(|(key, _)| key));
+    }
+    let restarted = services.iter().filter(|(key, Node { value, .. })| {
+        (value["restart"] == "no" || value["restart"] == false) && value["deploy"]["restart_policy"].is_null() && !migrations.contains(*key)
+    });
+    let advice = "\"no\" does not keep a task from restarting; set deploy.restart_policy.condition to none";
+    Ok(restarted.map(|(key, _)| format!("Ignoring services.{key}.restart: {advice}")).collect())
 }
 
 fn has_unconverted(service: &Node<'_>, key: &str) -> bool {

@@ -85,6 +85,11 @@ impl LineIndex {
                 let reference = undefined.map(|(kind, name)| format!(".{kind}s.{}", name.trim_matches('"')));
                 self.find_path(&format!("services.{service}{}", reference.unwrap_or_default()))
             }
+            ComposeError::HostAddress { service, port } => {
+                let path = format!("services.{service}.ports");
+                let is_port = |text: &str| text == port || port.strip_suffix("/tcp") == Some(text);
+                self.find(|entry| entry.path.starts_with(&path) && is_port(&entry.text)).or_else(|| self.find_path(&path))
+            }
             ComposeError::TooComplex => None,
         };
         vec![Diagnostic { message: error.to_string(), is_error: true, line }]

@@ -88,13 +88,15 @@ impl Upload<'_> {
         let profiles = variables.get("COMPOSE_PROFILES").into_iter().flat_map(|list| list.split(','));
         let profiles: Vec<_> = profiles.map(|name| budget.charge(|| COST_MAX / 1000).map(|()| name.to_owned())).collect::<Result<_>>()?;
         let options = LoadOptions { variables: &lookup, read: &read, interpolate: true, profiles: &profiles, budget };
-        let mut project = load(&[Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.clone() }], &options)?;
+        let source = Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.clone() };
+        let mut project = load(&[source], &options).map_err(|failure| failure.error)?;
         let services = Node::new("services", project.tree.get("services").unwrap_or(&Value::Null));
         budget.charge(|| port_ranges_cost(services.value))?;
         reject_relative_binds(&services)?;
         self.keep_stored_data(&mut project, &options)?;
         project.host_options = self.host_options.to_vec();
         let mut stack = project.stack(self.stack, &options)?;
+        stack.check_host_addresses(self.find_service)?;
         let warnings = stack.keep_deployed_images(self.find_service)?;
         stack.warnings.extend(warnings);
         Ok(stack)

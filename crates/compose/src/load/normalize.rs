@@ -3,7 +3,7 @@
 
 use crate::ComposeError;
 use crate::error::Result;
-use crate::node::Node;
+use crate::node::{Node, scalar};
 use crate::short::{port, volume};
 use serde_norway::{Mapping, Value};
 
@@ -13,7 +13,7 @@ const PAIRS: [&str; 4] = ["environment", "labels", "sysctls", "annotations"];
 const LISTS: [&str; 5] = ["dns", "dns_search", "dns_opt", "tmpfs", "expose"];
 
 /// Normalizes all services. Without interpolation, short forms that contain a variable stay unchanged, because they cannot be split yet.
-pub(crate) fn services(services: &mut Value, interpolated: bool) -> Result<()> {
+pub(super) fn services(services: &mut Value, interpolated: bool) -> Result<()> {
     let Value::Mapping(services) = services else { return Ok(()) };
     for (name, service) in services.iter_mut() {
         let path =
@@ -26,21 +26,24 @@ pub(crate) fn services(services: &mut Value, interpolated: bool) -> Result<()> {
     Ok(())
 }
 
-/// Applies `change` to the value under `key`, if any. Keeps its `!reset` or `!override` tag.
+/// Normalizes the networks, volumes, secrets or configs.
+pub(super) fn objects(section: &str, objects: &mut Value) -> Result<()> {
+    for (name, object) in objects.as_mapping_mut().into_iter().flatten() {
+        if let Value::Mapping(object) = object {
+            change(&format!("{section}.{}", scalar(name).unwrap_or_default()), object, "labels", pairs)?;
+        }
+    }
+    Ok(())
+}
+
+/// Applies `change` to the value under `key`, if any.
 fn change(path: &str, map: &mut Mapping, key: &str, change: impl FnOnce(&Node<'_>) -> Result<Value>) -> Result<()> {
-    let Some(inner) = map.get_mut(key).map(untagged) else { return Ok(()) };
+    let Some(inner) = map.get_mut(key) else { return Ok(()) };
     if inner.is_null() {
         return Ok(());
     }
     *inner = change(&Node::new(format!("{path}.{key}"), inner))?;
     Ok(())
-}
-
-fn untagged(value: &mut Value) -> &mut Value {
-    match value {
-        Value::Tagged(tagged) => &mut tagged.value,
-        value => value,
-    }
 }
 
 fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Result<()> {
@@ -69,33 +72,24 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
         change(path, map, key, |node| expand_items(node, |node| Ok(vec![to_mapping(node, "source")?])))?;
     }
     change(path, map, "build", |node| to_mapping(node, "context"))?;
-    if let Some(Value::Mapping(build)) = map.get_mut("build").map(untagged) {
+    if let Some(Value::Mapping(build)) = map.get_mut("build") {
         let path = &format!("{path}.build");
         change(path, build, "args", pairs)?;
         change(path, build, "labels", pairs)?;
         change(path, build, "extra_hosts", extra_hosts)?;
         change(path, build, "secrets", |node| expand_items(node, |node| Ok(vec![to_mapping(node, "source")?])))?;
     }
-    if let Some(Value::Mapping(health)) = map.get_mut("healthcheck").map(untagged) {
+    if let Some(Value::Mapping(health)) = map.get_mut("healthcheck") {
         change(&format!("{path}.healthcheck"), health, "test", health_test)?;
     }
-    if let Some(Value::Mapping(deploy)) = map.get_mut("deploy").map(untagged) {
+    if let Some(Value::Mapping(deploy)) = map.get_mut("deploy") {
         change(&format!("{path}.deploy"), deploy, "labels", pairs)?;
     }
     Ok(())
 }
 
 fn pairs(node: &Node<'_>) -> Result<Value> {
-    let mut pairs = node.pairs()?;
-    if let Value::Mapping(map) = node.value {
-        // Tagged values stay unchanged until the merge.
-        let tagged: Mapping =
-            map.iter().filter(|(_, value)| matches!(value, Value::Tagged(_))).map(|(k, v)| (k.clone(), v.clone())).collect();
-        pairs.retain(|key, _| !tagged.contains_key(key.as_str()));
-        let rest = pairs.into_iter().map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from)));
-        return Ok(Value::Mapping(rest.chain(tagged).collect()));
-    }
-    Ok(Value::Mapping(pairs.into_iter().map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from))).collect()))
+    Ok(Value::Mapping(node.pairs()?.into_iter().map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from))).collect()))
 }
 
 /// Accepts a list of words, or a string to split like a shell.

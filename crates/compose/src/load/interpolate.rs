@@ -3,48 +3,40 @@
 //!
 //! A default may contain variables. Keys are not interpolated. See the Compose Specification, chapter Interpolation.
 
-use crate::ComposeError;
 use crate::error::Result;
-use serde_norway::Value;
+use crate::{ComposeError, Lookup};
+use std::collections::BTreeSet;
 
 /// A deeper default is invalid. Each level recurses.
 const NESTING_MAX: usize = 32;
 
-/// Looks up an environment variable.
-pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
-
-/// Interpolates all strings in `value`. `path` appears in error messages.
-pub(crate) fn interpolate(path: &str, value: &mut Value, lookup: Lookup<'_>) -> Result<()> {
-    match value {
-        Value::String(text) if text.contains('$') => {
-            *text = Expansion { path, original: text, lookup }.expand(text)?;
-            Ok(())
-        }
-        Value::Sequence(items) => {
-            items.iter_mut().enumerate().try_for_each(|(at, item)| interpolate(&format!("{path}.{at}"), item, lookup))
-        }
-        Value::Mapping(map) => map.iter_mut().try_for_each(|(key, item)| {
-            let key = crate::node::scalar(key).unwrap_or_default();
-            interpolate(&format!("{path}.{key}"), item, lookup)
-        }),
-        Value::Tagged(tagged) => interpolate(path, &mut tagged.value, lookup),
-        _ => Ok(()),
-    }
-}
-
 /// The expansion of one string.
-struct Expansion<'a> {
+pub(super) struct Expansion<'a> {
     path: &'a str,
     original: &'a str,
     lookup: Lookup<'a>,
+    pub(super) unset: BTreeSet<&'a str>,
+    pub(super) unset_without_default: BTreeSet<&'a str>,
+    /// Why `docker stack` gets another text.
+    pub(super) difference: Option<&'static str>,
 }
 
-impl Expansion<'_> {
+impl<'a> Expansion<'a> {
+    /// `path` appears in error messages.
+    pub(super) fn new(path: &'a str, original: &'a str, lookup: Lookup<'a>) -> Self {
+        Self { path, original, lookup, unset: BTreeSet::new(), unset_without_default: BTreeSet::new(), difference: None }
+    }
+
+    pub(super) fn run(&mut self) -> Result<String> {
+        self.expand(self.original)
+    }
+
     fn invalid(&self) -> ComposeError {
         ComposeError::Interpolation { path: self.path.to_owned(), text: self.original.to_owned() }
     }
 
-    fn expand(&self, text: &str) -> Result<String> {
+    fn expand(&mut self, text: &'a str) -> Result<String> {
+        let is_nested = text.len() < self.original.len();
         let mut expanded = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(at) = rest.find('$') {
@@ -59,10 +51,11 @@ impl Expansion<'_> {
                 rest = &inside[end + 1..];
             } else {
                 let name = name(after);
-                if name.is_empty() {
-                    return Err(self.invalid());
+                if name.is_empty() && is_nested {
+                    expanded.push('$');
+                } else {
+                    expanded.push_str(&self.braced(name)?);
                 }
-                expanded.push_str(&(self.lookup)(name).unwrap_or_default());
                 rest = &after[name.len()..];
             }
         }
@@ -71,14 +64,16 @@ impl Expansion<'_> {
     }
 
     /// Expands the text between `${` and `}`.
-    fn braced(&self, inside: &str) -> Result<String> {
+    fn braced(&mut self, inside: &'a str) -> Result<String> {
         let name = name(inside);
         let operator = &inside[name.len()..];
         if name.is_empty() {
             return Err(self.invalid());
         }
         let value = (self.lookup)(name);
+        self.unset.extend(value.is_none().then_some(name));
         if operator.is_empty() {
+            self.unset_without_default.extend(value.is_none().then_some(name));
             return Ok(value.unwrap_or_default());
         }
         // With a colon, an empty value counts as unset.
@@ -87,6 +82,13 @@ impl Expansion<'_> {
             None => (value, operator),
         };
         let word = operator.get(1..).ok_or_else(|| self.invalid())?;
+        let is_default = operator.starts_with('-');
+        let has_substitution = word.split('$').skip(1).any(|after| !self::name(after).is_empty()) || word.contains("$$");
+        if word.contains("${") || (is_default && full.is_none() && has_substitution) {
+            self.difference = Some("it expands neither `$$` nor a variable inside `${…}`");
+        } else if inside.find(":-").or_else(|| inside.find('-')).is_some_and(|at| at > name.len()) {
+            self.difference = Some("it reads the text after a hyphen inside `${…}` as the value");
+        }
         match (operator.as_bytes()[0], full) {
             (b'-' | b'?', Some(value)) => Ok(value),
             (b'-', None) | (b'+', Some(_)) => self.expand(word),
@@ -127,14 +129,12 @@ mod tests {
     use proptest::prelude::*;
 
     fn expand(text: &str) -> std::result::Result<String, String> {
-        let mut value = Value::String(text.into());
         let lookup = |name: &str| match name {
             "A" => Some("a".to_owned()),
             "EMPTY" => Some(String::new()),
             _ => None,
         };
-        interpolate("services.x.image", &mut value, &lookup).map_err(|e| e.to_string())?;
-        Ok(value.as_str().unwrap_or_default().to_owned())
+        Expansion::new("services.x.image", text, &lookup).run().map_err(|e| e.to_string())
     }
 
     #[test]

@@ -1,14 +1,17 @@
 //! Parses one compose file: applies YAML merge keys, interpolates variables and normalizes the services.
 
-use crate::budget::{Budget, port_ranges_cost, scan_cost};
+use super::normalize;
+use super::tags::extract_resets;
+use super::variables::VariableScope;
+use super::warnings::LoadWarnings;
+use crate::budget::{port_ranges_cost, scan_cost};
 use crate::error::{IGNORING_UNSUPPORTED, Result};
-use crate::interpolate::{Lookup, interpolate};
 use crate::node::{Node, scalar};
-use crate::{ComposeError, decode, normalize};
+use crate::{ComposeError, decode};
 use serde_norway::{Mapping, Value};
 
 /// The newest schema version, and the default.
-pub(crate) const VERSION: &str = "3.13";
+pub(super) const VERSION: &str = "3.13";
 const MINOR_MAX: u32 = 13;
 
 /// The sections in which variables are interpolated.
@@ -20,15 +23,16 @@ const IGNORED: [&str; 3] = ["jobs", "models", "name"];
 
 /// A normalized compose file.
 #[derive(Debug, Clone)]
-pub(crate) struct Document {
-    pub(crate) version: String,
+pub(super) struct Document {
+    pub(super) version: String,
     /// Contains every section as a map.
-    pub(crate) tree: Mapping,
-    pub(crate) warnings: Vec<String>,
+    pub(super) tree: Mapping,
+    /// The keys with `!reset` or `!override`.
+    pub(super) resets: Value,
 }
 
-/// Without `lookup`, variables are not interpolated.
-pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>, budget: Budget<'_>) -> Result<Document> {
+pub(super) fn parse(file: &str, text: &str, scope: &VariableScope<'_>, warnings: &mut LoadWarnings) -> Result<Document> {
+    let budget = scope.options.budget;
     budget.charge(|| scan_cost(text))?;
     let yaml = |error: granit_parser::ScanError| ComposeError::Yaml {
         file: file.to_owned(),
@@ -45,27 +49,34 @@ pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>, budget: 
     let Value::Mapping(mut tree) = value else { unreachable!("it was a mapping above") };
     tree.remove("version");
     let ignored: Vec<&str> = IGNORED.into_iter().filter(|key| tree.remove(*key).is_some()).collect();
+    let mut resets = Mapping::new();
     for section in SECTIONS {
-        let mut part = tree.remove(section).filter(|part| !part.is_null()).unwrap_or_else(|| Mapping::new().into());
+        let mut part = tree.remove(section).unwrap_or_default();
+        let is_reset = matches!(&part, Value::Tagged(tagged) if tagged.tag == "!reset");
+        resets.insert(section.into(), extract_resets(section, &mut part, warnings));
+        if is_reset || part.is_null() {
+            part = Mapping::new().into();
+        }
         if !part.is_mapping() {
             return Err(ComposeError::invalid(section, "must be a mapping"));
         }
-        if let Some(lookup) = lookup {
-            interpolate(section, &mut part, lookup)?;
-        }
+        scope.interpolate(section, &mut part, warnings)?;
         if section == "services" {
             budget.charge(|| port_ranges_cost(&part))?;
-            normalize::services(&mut part, lookup.is_some())?;
+            normalize::services(&mut part, scope.options.interpolate)?;
+        } else {
+            normalize::objects(section, &mut part)?;
         }
         tree.insert(section.into(), part);
     }
-    if let (Some(include), Some(lookup)) = (tree.get_mut("include"), lookup) {
-        interpolate("include", include, lookup)?;
+    if let Some(include) = tree.get_mut("include") {
+        scope.interpolate("include", include, warnings)?;
     }
-    let mut warnings: Vec<String> =
-        has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")).into_iter().collect();
-    warnings.extend((!ignored.is_empty()).then(|| format!("{IGNORING_UNSUPPORTED} top-level options in {file}: {}", ignored.join(", "))));
-    Ok(Document { version, tree, warnings })
+    scope.report_inherited(&tree, warnings);
+    let messages = &mut warnings.messages;
+    messages.extend(has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")));
+    messages.extend((!ignored.is_empty()).then(|| format!("{IGNORING_UNSUPPORTED} top-level options in {file}: {}", ignored.join(", "))));
+    Ok(Document { version, tree, resets: resets.into() })
 }
 
 /// Applies YAML merge keys (`<<`). A map's own keys win, then the keys of earlier merged maps.
@@ -112,9 +123,10 @@ fn version(given: Option<&Value>) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::load::tests::load_texts;
 
     fn version_of(text: &str) -> std::result::Result<String, String> {
-        parse("a.yml", text, None, crate::Budget::default()).map(|document| document.version).map_err(|error| error.to_string())
+        load_texts(&[text]).map(|document| document.version).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -137,9 +149,8 @@ mod tests {
 
     #[test]
     fn merge_keys_and_variables_are_applied() {
-        let lookup = |name: &str| (name == "TAG").then(|| "2".to_owned());
         let text = "x-base: &base {image: 'web:$TAG'}\nservices:\n  web:\n    <<: *base\n    tty: true\n";
-        let document = parse("a.yml", text, Some(&lookup), crate::Budget::default()).expect("the input is valid");
+        let document = load_texts(&[text]).expect("the input is valid");
         let web = &document.tree["services"]["web"];
         assert_eq!(web["image"], Value::from("web:2"));
         assert_eq!(web["tty"], Value::from(true));
@@ -153,7 +164,7 @@ x-b: &b {<<: *a, image: b}
 x-c: &c {<<: [{user: c}, *b], init: true}
 services: {s: {<<: *c, init: false, deploy: {<<: {<<: {replicas: 2}}}}}
 ";
-        let document = parse("a.yml", text, None, crate::Budget::default()).expect("the input is valid");
+        let document = load_texts(&[text]).expect("the input is valid");
         let expected: Value =
             serde_norway::from_str("{tty: true, image: b, user: c, init: false, deploy: {replicas: 2}}").expect("the YAML is valid");
         assert_eq!(document.tree["services"]["s"], expected);

@@ -1,0 +1,314 @@
+//! Loads compose files into one project: resolves `include` and `extends`, merges the files and applies profiles.
+
+mod docker_stack;
+mod interpolate;
+mod merge;
+mod normalize;
+mod parse;
+mod rebase;
+mod tags;
+mod variables;
+mod warnings;
+
+use crate::budget::{copy_cost, merge_cost};
+use crate::error::Result;
+use crate::node::{Node, scalar};
+use crate::project::clean_path;
+use crate::{ComposeError, LoadOptions, Project};
+use docker_stack::{MergeStep, environment_differences};
+use merge::MergeRules;
+use parse::{Document, VERSION, parse};
+use rebase::PathPrefix;
+use serde_norway::{Mapping, Value};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use tags::apply_resets;
+use variables::VariableScope;
+use warnings::LoadWarnings;
+
+const PROFILES_VARIABLE: &str = "COMPOSE_PROFILES";
+/// Limits a chain of `include` or of `extends`. Each link recurses.
+const CHAIN_MAX: usize = 64;
+
+/// A compose file.
+#[derive(Debug, Clone)]
+pub struct Source {
+    /// The name in error messages.
+    pub name: String,
+    /// The base of relative paths in the file.
+    pub dir: PathBuf,
+    pub text: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+pub struct LoadError {
+    pub error: ComposeError,
+    /// The warnings up to the error. An unset variable or an ignored `.env` is often its cause.
+    pub warnings: Vec<String>,
+}
+
+/// Loads and merges files. Later files override earlier ones. Relative paths resolve against the directory of the first file.
+pub fn load(sources: &[Source], load_options: &LoadOptions<'_>) -> std::result::Result<Project, LoadError> {
+    let dir = sources.first().map(|first| first.dir.clone()).unwrap_or_default();
+    let mut warnings = LoadWarnings::default();
+    let scope = VariableScope::new(&dir, None, load_options);
+    let result = ProjectLoader { scope: &scope, warnings: &mut warnings }.load_sources(sources);
+    let warnings = warnings.into_messages();
+    match result {
+        Ok((version, tree)) => Ok(Project { version, tree, dir, warnings, host_options: Vec::new() }),
+        Err(error) => Err(LoadError { error, warnings }),
+    }
+}
+
+/// Loads the files of the command line, or those of one entry of `include`.
+struct ProjectLoader<'a> {
+    scope: &'a VariableScope<'a>,
+    warnings: &'a mut LoadWarnings,
+}
+
+impl ProjectLoader<'_> {
+    /// Returns the version and the sections.
+    fn load_sources(&mut self, sources: &[Source]) -> Result<(String, Mapping)> {
+        let options = self.scope.options;
+        let Some((first, others)) = sources.split_first() else { return Ok((VERSION.to_owned(), Mapping::new())) };
+        let Document { version, mut tree, .. } = self.load_file(first, &mut Vec::new())?;
+        // An upload has one file and no shell, and its budget does not cover this comparison.
+        let compares_environment = options.interpolate && options.budget.spend.is_none();
+        let mut files = Vec::from_iter(compares_environment.then(|| tree.clone()));
+        for source in others {
+            let over = self.load_file(&Source { dir: first.dir.clone(), ..source.clone() }, &mut Vec::new())?;
+            if over.version != version {
+                let first = format!("{}:{version}", first.name);
+                return Err(ComposeError::VersionMismatch { first, second: format!("{}:{}", source.name, over.version) });
+            }
+            let base = Value::from(tree.clone());
+            apply_resets(&mut tree, &over.resets);
+            MergeRules::DockerStack { variables: options.variables }.merge(&[], &mut tree, over.tree.clone());
+            let step = MergeStep { base: &base, over: &over.tree.clone().into(), resets: &over.resets, merged: &tree.clone().into() };
+            step.find_differences(&[], &mut self.warnings.differences);
+            files.push(over.tree);
+        }
+        self.apply_profiles(&mut tree)?;
+        if compares_environment {
+            self.warnings.differences.extend(environment_differences(&files, &tree, &first.dir, options));
+        }
+        Ok((version, tree))
+    }
+
+    /// Loads one file and resolves its `include` and `extends`. `visited` holds the including files, to detect cycles.
+    fn load_file(&mut self, source: &Source, visited: &mut Vec<PathBuf>) -> Result<Document> {
+        let file_path = clean_path(Path::new(&source.name));
+        if visited.contains(&file_path) {
+            return Err(ComposeError::invalid("include", format!("{}: files include each other", source.name)));
+        }
+        if visited.len() == CHAIN_MAX {
+            return Err(ComposeError::invalid("include", format!("must not nest more than {CHAIN_MAX} files")));
+        }
+        visited.push(file_path);
+        let mut document = parse(&source.name, &source.text, self.scope, self.warnings)?;
+        // The including file wins, and then the earlier entry.
+        for entry in Node::new("include", &document.tree.remove("include").unwrap_or_default()).items()? {
+            self.warnings.has_include_or_extends = true;
+            let included = self.load_included(source, &included_paths(&entry)?, visited)?;
+            document.tree = self.merge(&[], included, document.tree, &document.resets)?;
+        }
+        let mut services = Mapping::new();
+        for name in document.tree["services"].as_mapping().into_iter().flat_map(Mapping::keys).filter_map(Value::as_str) {
+            services.insert(name.into(), self.resolve_extends(source, &document, name, &mut Vec::new())?.into());
+        }
+        document.tree.insert("services".into(), services.into());
+        visited.pop();
+        Ok(document)
+    }
+
+    /// The files of one entry form a project in the directory of the first one.
+    fn load_included(&mut self, source: &Source, paths: &[String], visited: &mut Vec<PathBuf>) -> Result<Mapping> {
+        let options = self.scope.options;
+        let Some((first_path, other_paths)) = paths.split_first() else { return Ok(Mapping::new()) };
+        let first = open(source, first_path, options)?;
+        let scope = VariableScope::new(&first.dir, Some(self.scope), options);
+        let mut loader = ProjectLoader { scope: &scope, warnings: self.warnings };
+        let mut tree = loader.load_file(&first, visited)?.tree;
+        for path in other_paths {
+            let over = loader.load_file(&Source { dir: first.dir.clone(), ..open(source, path, options)? }, visited)?;
+            tree = loader.merge(&[], tree, over.tree, &over.resets)?;
+        }
+        PathPrefix::of_file(first_path, options.interpolate).rebase_project(&mut tree);
+        Ok(tree)
+    }
+
+    /// Merges the service `name` over the service that it extends. `visited` holds the services visited, to detect cycles.
+    fn resolve_extends(
+        &mut self,
+        source: &Source,
+        document: &Document,
+        name: &str,
+        visited: &mut Vec<(String, String)>,
+    ) -> Result<Mapping> {
+        let options = self.scope.options;
+        let step = (source.name.clone(), name.to_owned());
+        if visited.contains(&step) {
+            return Err(ComposeError::Circular { service: visited[0].1.clone(), through: name.to_owned() });
+        }
+        if visited.len() == CHAIN_MAX {
+            return Err(ComposeError::service(&visited[0].1, format!("extends a chain of more than {CHAIN_MAX} services")));
+        }
+        visited.push(step);
+        let Some(service) = document.tree["services"][name].as_mapping() else {
+            let reason = format!("cannot extend service {name:?} in {}: service not found", source.name);
+            return Err(ComposeError::service(&visited[0].1, reason));
+        };
+        if visited.len() > 1 {
+            options.budget.charge(|| service.keys().chain(service.values()).map(copy_cost).sum())?;
+        }
+        let mut service = service.clone();
+        let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else { return Ok(service) };
+        self.warnings.has_include_or_extends = true;
+        let node = Node::new(format!("services.{name}.extends"), &extends);
+        let (file, other) = if extends.is_mapping() {
+            node.check_keys(&["file", "service"])?;
+            let other = node.get("service").map_or_else(|| Err(node.invalid("must have a service")), |other| other.text())?;
+            (node.get("file").map(|file| file.text()).transpose()?, other)
+        } else {
+            (None, node.text()?)
+        };
+        let base = match file {
+            None => self.resolve_extends(source, document, &other, visited)?,
+            Some(file) => {
+                let inner = open(source, &file, options)?;
+                let document = parse(&inner.name, &inner.text, self.scope, self.warnings)?;
+                let mut base = self.resolve_extends(&inner, &document, &other, visited)?;
+                PathPrefix::of_file(&file, options.interpolate).rebase_service(&mut base);
+                base
+            }
+        };
+        self.merge(&["services", name], base, service, &document.resets["services"][name])
+    }
+
+    fn merge(&self, path: &[&str], mut base: Mapping, over: Mapping, resets: &Value) -> Result<Mapping> {
+        self.scope.options.budget.charge(|| merge_cost(base.values().chain(over.values())))?;
+        apply_resets(&mut base, resets);
+        MergeRules::Compose.merge(path, &mut base, over);
+        Ok(base)
+    }
+
+    fn apply_profiles(&mut self, tree: &mut Mapping) -> Result<()> {
+        let enabled = BTreeSet::from_iter(self.scope.options.profiles.iter().map(String::as_str));
+        let disabled = disabled_services(tree, &enabled)?;
+        if enabled.is_empty()
+            && !disabled.is_empty()
+            && let Some((_, list)) = self.scope.find_in_dot_env(PROFILES_VARIABLE)
+            && disabled_services(tree, &list.split(',').map(str::trim).collect())? != disabled
+        {
+            self.scope.report_if_only_in_dot_env(PROFILES_VARIABLE, self.warnings);
+        }
+        if let Some(Value::Mapping(services)) = tree.get_mut("services") {
+            services.retain(|name, _| scalar(name).is_none_or(|name| !disabled.contains(&name)));
+        }
+        Ok(())
+    }
+}
+
+fn included_paths(entry: &Node<'_>) -> Result<Vec<String>> {
+    if !entry.value.is_mapping() {
+        return Ok(vec![entry.text()?]);
+    }
+    entry.check_keys(&["path"])?;
+    entry.get("path").map_or_else(|| Err(entry.invalid("must have a path")), |path| path.texts())
+}
+
+/// Reads the file at `path`, relative to `source`.
+fn open(source: &Source, path: &str, load_options: &LoadOptions<'_>) -> Result<Source> {
+    let full = source.dir.join(path);
+    let text = (load_options.read)(&full)
+        .and_then(crate::decode::decode_text)
+        .map_err(|reason| ComposeError::Unreadable { path: full.clone(), reason })?;
+    let dir = full.parent().unwrap_or(Path::new("")).to_owned();
+    Ok(Source { name: full.display().to_string(), dir, text })
+}
+
+/// Returns the services whose profiles are all disabled.
+fn disabled_services(tree: &Mapping, enabled: &BTreeSet<&str>) -> Result<BTreeSet<String>> {
+    let mut disabled = BTreeSet::new();
+    for (name, service) in Node::new("services", &tree["services"]).entries()? {
+        let profiles = service.get("profiles").map_or_else(|| Ok(Vec::new()), |profiles| profiles.texts())?;
+        if !profiles.is_empty() && !profiles.iter().any(|profile| enabled.contains(profile.as_str()) || enabled.contains("*")) {
+            disabled.insert(name);
+        }
+    }
+    Ok(disabled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    pub(super) fn load_texts(texts: &[&str]) -> std::result::Result<Project, LoadError> {
+        let sources = texts.iter().map(|text| Source { name: "a.yml".into(), dir: PathBuf::new(), text: (*text).into() });
+        let variables = &|name: &str| (name == "TAG").then(|| "2".to_owned());
+        let options =
+            LoadOptions { variables, read: &|_| Err(String::new()), interpolate: true, profiles: &[], budget: Default::default() };
+        load(&Vec::from_iter(sources), &options)
+    }
+
+    fn loaded(files: &[(&str, &str)], take: usize, profiles: &[&str]) -> std::result::Result<String, String> {
+        let read = |path: &Path| {
+            let path = clean_path(path);
+            let file = files.iter().find(|(file, _)| Path::new(file) == path).ok_or("no such file or directory")?;
+            Ok(file.1.as_bytes().to_vec())
+        };
+        let sources: Vec<Source> = files[..take]
+            .iter()
+            .map(|(name, text)| {
+                let dir = Path::new(name).parent().unwrap_or(Path::new("")).to_owned();
+                Source { name: (*name).into(), dir, text: (*text).into() }
+            })
+            .collect();
+        let profiles: Vec<String> = profiles.iter().map(|profile| (*profile).to_owned()).collect();
+        let load_options =
+            LoadOptions { variables: &|_| None, read: &read, interpolate: true, profiles: &profiles, budget: crate::Budget::default() };
+        let project = load(&sources, &load_options).map_err(|error| error.to_string())?;
+        Ok(serde_norway::to_string(&project.tree["services"]).expect("writing succeeds"))
+    }
+
+    #[test]
+    fn extends_works_across_files() {
+        let files = [
+            ("a/main.yml", "services: {w: {extends: {file: sub/base.yml, service: b}, tty: true}, v: {extends: w, image: y}}"),
+            ("a/sub/base.yml", "services: {b: {image: x, env_file: e.env, volumes: ['./d:/d', 'n:/n']}}"),
+        ];
+        let text = loaded(&files, 1, &[]).expect("the files load");
+        assert!(text.contains("path: ./sub/e.env"), "{text}");
+        assert!(text.contains("source: ./sub/d") && text.contains("source: n"), "{text}");
+        assert!(text.contains("image: y") && text.matches("tty: true").count() == 2, "{text}");
+    }
+
+    #[test]
+    fn cycles_and_missing_references_are_reported() {
+        let circle = [("a.yml", "services: {a: {extends: b}, b: {extends: a}}")];
+        assert_eq!(loaded(&circle, 1, &[]), Err("service a extends itself through a".into()));
+        let gap = [("a.yml", "services: {a: {extends: b}}")];
+        assert_eq!(loaded(&gap, 1, &[]), Err("service a: cannot extend service \"b\" in a.yml: service not found".into()));
+        let file = [("a.yml", "include: [b.yml]")];
+        assert_eq!(loaded(&file, 1, &[]), Err("open b.yml: no such file or directory".into()));
+        let roundabout = [("x/a.yml", "include: [./b.yml, ../x/b.yml]"), ("x/b.yml", "include: [../x/./a.yml]")];
+        assert!(loaded(&roundabout, 1, &[]).is_err_and(|error| error.contains("include each other")));
+        let itself = [("a.yml", "include: [a.yml]")];
+        assert_eq!(loaded(&itself, 1, &[]), Err("include a.yml: files include each other".into()));
+    }
+
+    #[test]
+    fn profiles_choose_services() {
+        let file = [("a.yml", "services: {a: {image: x}, b: {image: y, profiles: [debug]}}")];
+        assert!(!loaded(&file, 1, &[]).expect("the files load").contains("image: y"));
+        assert!(loaded(&file, 1, &["debug"]).expect("the files load").contains("image: y"));
+        assert!(loaded(&file, 1, &["*"]).expect("the files load").contains("image: y"));
+    }
+
+    #[test]
+    fn versions_must_agree() {
+        let files = [("a.yml", "version: '3.1'"), ("b.yml", "version: '3.2'")];
+        assert_eq!(loaded(&files, 2, &[]), Err("version mismatched between two composefiles : a.yml:3.1 and b.yml:3.2".into()));
+    }
+}

@@ -1,0 +1,108 @@
+//! Converts the published ports of a service. A swarm opens a port on all addresses, so a file must not promise a single one.
+
+use super::context::StackContext;
+use crate::ComposeError;
+use crate::error::Result;
+use crate::node::Node;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use swarm_types::{PortConfig, ServiceSpec};
+
+/// The ports of one service for which the file names a host address.
+#[derive(Debug, Clone)]
+pub(super) struct HostAddressPorts {
+    key: String,
+    pub(super) service_name: String,
+    /// Each entry has its short form and its ports.
+    entries: Vec<(String, Vec<PortConfig>)>,
+}
+
+impl HostAddressPorts {
+    pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<Self>> {
+        let mut services = Vec::new();
+        for (key, service) in context.section("services") {
+            let mut entries = Vec::new();
+            for item in items(service)? {
+                if let Some(text) = short_form_with_address(&item)? {
+                    entries.push((text, port(&item)?));
+                }
+            }
+            services.extend((!entries.is_empty()).then(|| Self { key: key.clone(), service_name: context.scoped_name(key), entries }));
+        }
+        Ok(services)
+    }
+
+    /// Another target or mode also makes a port new, because it exposes something else.
+    pub(super) fn reject_new(&self, deployed: Option<&ServiceSpec>) -> Result<()> {
+        let identity = |port: &PortConfig| format!("{}:{}/{} {}", port.published_port, port.target_port, port.protocol, port.publish_mode);
+        let endpoint = deployed.and_then(|spec| spec.endpoint_spec.as_ref());
+        let published = BTreeSet::from_iter(endpoint.into_iter().flat_map(|endpoint| &endpoint.ports).map(identity));
+        match self.entries.iter().find(|(_, ports)| ports.iter().any(|port| !published.contains(&identity(port)))) {
+            Some((port, _)) => Err(ComposeError::HostAddress { service: self.key.clone(), port: port.clone() }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The text is Docker's.
+pub(super) fn host_address_warnings(service: &Node<'_>) -> Result<Vec<String>> {
+    let ports = items(service)?.into_iter().filter_map(|port| short_form_with_address(&port).transpose());
+    ports.map(|port| Ok(format!("ignoring IP-address ({}) service will listen on '0.0.0.0'", port?))).collect()
+}
+
+/// Returns `None` for a port that asks for all addresses.
+pub(crate) fn short_form_with_address(port: &Node<'_>) -> Result<Option<String>> {
+    let text = |key: &str, default: &str| port.get(key).map_or_else(|| Ok(default.to_owned()), |node| node.text());
+    let address = text("host_ip", "")?;
+    let address = address.trim_matches(['[', ']']);
+    if address.is_empty() || address.parse().is_ok_and(|address: IpAddr| address.is_unspecified()) {
+        return Ok(None);
+    }
+    let address = if address.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{address}]") } else { address.to_owned() };
+    Ok(Some(format!("{address}:{}:{}/{}", text("published", "")?, text("target", "")?, text("protocol", "tcp")?)))
+}
+
+/// Returns the port options that have no effect.
+pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
+    Ok(items(service)?.iter().flat_map(|port| port.present_keys("ports", &["app_protocol"])).collect())
+}
+
+fn items<'a>(service: &Node<'a>) -> Result<Vec<Node<'a>>> {
+    service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())
+}
+
+/// Returns the ports in file order.
+pub(super) fn for_service(service: &Node<'_>) -> Result<Vec<PortConfig>> {
+    let mut ports = Vec::new();
+    for item in items(service)? {
+        ports.extend(port(&item)?);
+    }
+    Ok(ports)
+}
+
+/// Converts a port in long syntax. `published` may be a range.
+fn port(node: &Node<'_>) -> Result<Vec<PortConfig>> {
+    node.check_keys(&["name", "mode", "host_ip", "target", "published", "protocol", "app_protocol"])?;
+    let target = node.get("target").map_or_else(|| Err(node.invalid("must have a target")), |target| target.integer::<u16>())?;
+    let published = match node.get("published") {
+        None => 0..=0,
+        Some(published) => {
+            let text = published.text()?;
+            let range = if text.is_empty() { Some(0..=0) } else { crate::short::port::range(&text) };
+            range.ok_or_else(|| published.invalid(format!("invalid hostPort: {text}")))?
+        }
+    };
+    let word = |key: &str| node.get(key).map(|word| word.text().map(|text| (word, text))).transpose();
+    let protocol = word("protocol")?.map(|(node, text)| text.parse().map_err(|_| node.invalid(format!("invalid proto: {text}"))));
+    let publish_mode = word("mode")?.map(|(node, text)| {
+        text.parse().map_err(|_| node.invalid(format!("invalid publish mode value ({text}): must be either 'ingress' or 'host'")))
+    });
+    let port = PortConfig {
+        name: word("name")?.map(|(_, text)| text).unwrap_or_default(),
+        protocol: protocol.transpose()?.unwrap_or_default(),
+        target_port: target.into(),
+        published_port: 0,
+        publish_mode: publish_mode.transpose()?.unwrap_or_default(),
+    };
+    Ok(published.map(|published_port| PortConfig { published_port, ..port.clone() }).collect())
+}
