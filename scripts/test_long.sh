@@ -5,7 +5,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds chaos data upgrades acme containerd wireguard packages guests"
+all_parts="test seeds compose chaos data upgrades acme containerd wireguard packages guests"
 packed_programs=${SWARM_BIN_DIR:-}
 # The options of a partial run must not weaken this one.
 unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
@@ -16,6 +16,12 @@ run_test() {
 
 run_seeds() {
 	build_optimized && "$optimized/swarm-simulation" --seeds 0..1000 && "$optimized/swarm-simulation" --seeds 6000000..6000100
+}
+
+run_compose() {
+	prefix=$target/tools/compose-5.5.1-docker-29.5.2
+	[ -x "$prefix/bin/docker-compose" ] || micromamba create -q -y -p "$prefix" -c conda-forge docker-compose=5.5.1 docker-cli=29.5.2 || return
+	SWARM_COMPOSE_TOOLS=$prefix/bin cargo test --locked -p swarm-compose --test differential -- --ignored --nocapture
 }
 
 run_chaos() {
