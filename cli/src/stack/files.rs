@@ -54,7 +54,7 @@ impl FileFlags {
         }
         stack.warnings.iter().for_each(|warning| warn(warning));
         let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !stack.has_inline_secret);
-        Ok((stack, single.map(|[Source { text, .. }]| StackSource { text })))
+        Ok((stack, single.map(|[Source { text, .. }]| StackSource { text, ..StackSource::default() })))
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -23,12 +23,13 @@ mod policy;
 mod quota;
 mod registry_logins;
 mod scaling;
+pub mod user_data;
 
 pub use admission::{Admission, check_sidecar_group, check_stack, check_task_access, complete_admin_limits, stack_host_access};
 pub use budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
 pub use grants::{InvalidGrant, missing_registry_grant};
 pub use names::{NameOverlap, StackNames, check_stack_names};
-pub use payloads::{check_new_payload_data, check_version_space, payload_usage};
+pub use payloads::{check_new_payload_data, check_payload_canaries, check_version_space, payload_usage};
 pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName};
 pub use quota::{check_quota, stack_usage};

@@ -1,34 +1,63 @@
 //! Decides whether a client may change the data of a secret or config, and lists the versions that the visible services run.
 
-use crate::{Admission, Denial, View, check_sidecar_group};
+use crate::{
+    Admission, Denial, View,
+    user_data::{check_canary_quota, describe_excess, with_versions},
+};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::is_desired;
-use swarm_state::{Service, VersionContent};
+use swarm_state::{Service, State, VersionContent};
 use swarm_types::{
-    PayloadId, ServiceSpec,
+    PIN_LABEL, PayloadId, ServiceSpec,
     access::{GrantKind, stack_of},
-    deploy::PayloadUsage,
+    deploy::{PayloadUsage, ServicePhase},
 };
 
 /// Bounds the versions that a deployer's stack keeps beside the current ones. The quota omits them, so a full stack can change a password.
 const STORED_BYTES_MAX: usize = 128 << 20;
 
 /// Checks that the client could deploy every service that uses the secret or config, because new data changes what that service does.
+///
+/// This only refuses early. [`user_data`](crate::user_data) checks each later use.
 pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> {
     let View { state, principal } = view;
     let Some(payload) = state.payload(id).filter(|_| !principal.is_cluster_admin()) else { return Ok(()) };
     Admission::of(view, &payload.labels, None)?;
-    let is_protected = |spec: &ServiceSpec| {
-        spec.task_template.payload_ids().any(|used| used == id)
-            && (!Admission::of(view, &spec.labels, None).is_ok_and(|rules| rules.is_none_or(|rules| !rules.is_privileged(spec)))
-                || check_sidecar_group(view, spec, None).is_err())
+    let refuse = |user: &str, reason: &str| {
+        let name = &payload.name;
+        Denial(format!(
+            "{principal} may not change the data of {name}, because {user} uses it{reason}; an admin of the cluster may change the data"
+        ))
     };
-    let Some(service) = state.services().find(|service| possible_specs(service).any(is_protected)) else { return Ok(()) };
-    let user = match view.shows_service(service) {
-        true => format!("service {}, which it may not deploy,", service.current.spec.name),
-        false => "a service outside its stacks".to_owned(),
-    };
-    Err(Denial(format!("{principal} may not change the data of {}, because {user} uses it; an admin of the cluster may", payload.name)))
+    let uses = |spec: &ServiceSpec| spec.task_template.payload_ids().any(|used| used == id);
+    for spec in state.services().flat_map(|service| possible_specs(service)).chain(waiting_specs(state)).filter(|spec| uses(spec)) {
+        if Admission::of(view, &spec.labels, None).is_err() {
+            return Err(refuse("a service outside its stacks", ""));
+        }
+        if let Some(excess) = describe_excess(state, &principal.name.to_string(), spec) {
+            return Err(refuse(&format!("service {}, which it may not deploy,", spec.name), &format!(": {excess}")));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the quota has room for each canary that a further version would start.
+pub fn check_payload_canaries(View { state, .. }: &View, id: PayloadId) -> Result<(), Denial> {
+    let follows = |spec: &ServiceSpec| !spec.labels.contains_key(PIN_LABEL) && spec.task_template.payload_ids().any(|used| used == id);
+    state.services().filter(|service| follows(&service.current.spec)).try_for_each(|service| {
+        let mut versions = service.current.payload_versions.clone();
+        versions.insert(id.to_string(), u64::MAX);
+        check_canary_quota(state, with_versions(service, versions))
+    })
+}
+
+/// Returns the specs that the running deployments have yet to write.
+fn waiting_specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
+    let running = state.stacks().iter().map(|stack| &stack.deployment).filter(|deployment| !deployment.outcome.is_final());
+    running.flat_map(move |deployment| {
+        let waiting = deployment.steps.iter().filter(|step| step.phase == ServicePhase::Waiting);
+        waiting.filter_map(move |step| Some(&*state.stacks().revision(deployment.target)?.service(&step.name)?.spec))
+    })
 }
 
 /// A running update or a canary may return to the previous spec by itself.
@@ -59,7 +88,7 @@ pub fn check_version_space(View { state, principal }: &View, id: PayloadId) -> R
 pub fn payload_usage(view: &View, kind: GrantKind) -> Vec<PayloadUsage> {
     let state = &view.state;
     let mut users: BTreeMap<PayloadId, BTreeMap<String, Vec<u64>>> =
-        state.payload_versions().map(|stored| (stored.id.payload, BTreeMap::new())).collect();
+        state.payload_versions().filter(|stored| stored.id.number > 1).map(|stored| (stored.id.payload, BTreeMap::new())).collect();
     for service in view.services() {
         let live = state.tasks_of_service(service.id).filter(|task| is_desired(task) && !task.status.state.is_terminal());
         let templates: BTreeSet<_> = live.map(|task| task.spec).chain([service.current.template]).collect();

@@ -55,6 +55,17 @@ impl Principal {
         Self { name: PrincipalName::Local, rights: Rights { role: UserRole::Admin, cluster: true, ..Rights::default() } }
     }
 
+    pub(crate) fn deployer(name: &str, stack: &str) -> Self {
+        let rights = Rights { role: UserRole::Deployer, stacks: [stack.to_owned()].into(), ..Rights::default() };
+        Self { name: PrincipalName::User(name.to_owned()), rights }
+    }
+
+    /// Returns the name that marks the writes of this client as [user data](crate::user_data).
+    #[must_use]
+    pub fn limited_author(&self) -> Option<String> {
+        (!self.is_cluster_admin()).then(|| self.name.to_string())
+    }
+
     /// The listener must have verified that the client is `subject`.
     pub fn of(state: &State, subject: Subject, now: Timestamp) -> Result<Self, InvalidCredential> {
         match subject {

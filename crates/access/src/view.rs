@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 use swarm_state::{Key, Network, Service, State, Task};
 use swarm_types::{
     Labels, Node, NodeDescription, NodeSpec, NodeStatus, PayloadSpec, TaskSpec, TaskStatus,
-    access::{GrantKind, Right, stack_of},
+    access::{GrantKind, Right, UserRole, stack_of},
 };
 
 /// Replaces the value of an environment variable.
@@ -30,6 +30,16 @@ pub struct View {
 }
 
 impl View {
+    /// Returns the view in which the leader changes the service with these labels. In a restricted stack the built-in quota binds it.
+    #[must_use]
+    pub fn of_controller(state: State, labels: &Labels) -> Self {
+        let mut principal = Principal::local();
+        if state.access().restriction(labels).is_some() {
+            principal.rights.role = UserRole::Deployer;
+        }
+        Self { state, principal }
+    }
+
     /// Whether the principal's role applies to the object with these labels. A granted object is visible, but not covered.
     #[must_use]
     pub fn covers(&self, labels: &Labels) -> bool {

@@ -5,7 +5,7 @@ use swarm_access::{REDACTED, View};
 use swarm_planner::canonical_spec;
 use swarm_state::State;
 use swarm_types::{
-    NetworkId, ServiceSpec,
+    Labels, NetworkId, STACK_LABEL, ServiceSpec,
     deploy::{FieldChange, PayloadVersions, diff_fields},
 };
 
@@ -34,6 +34,39 @@ pub fn diff_services(view: &View, old: VersionedSpec<'_>, new: VersionedSpec<'_>
     let versions = diff_fields(&versions_by_path(old), &versions_by_path(new));
     changes.extend(versions.into_iter().filter(|change| change.old.is_some() && change.new.is_some()));
     changes
+}
+
+/// The fields that give a task no access. A field that this list lacks is shown, so a new one cannot hide.
+const ROUTINE_FIELDS: [&str; 6] = [
+    "Mode",
+    "UpdateConfig",
+    "RollbackConfig",
+    "TaskTemplate.RestartPolicy",
+    "TaskTemplate.Resources.Limits",
+    "TaskTemplate.Placement.Platforms",
+];
+
+/// Lists what a new service runs and reaches. It hides the values of the environment, because a first plan would print all into a CI log.
+pub(crate) fn list_new_fields(view: &View, spec: &ServiceSpec) -> Vec<FieldChange> {
+    let labels = Labels::from_iter(spec.labels.get(STACK_LABEL).map(|stack| (STACK_LABEL.to_owned(), stack.clone())));
+    let mut empty = ServiceSpec::default();
+    empty.task_template.container_spec.get_or_insert_default().labels = labels;
+    let mut spec = spec.clone();
+    for variable in spec.task_template.container_spec.iter_mut().flat_map(|container| &mut container.env) {
+        if let Some(at) = variable.find('=') {
+            variable.replace_range(at + 1.., REDACTED);
+        }
+    }
+    let fields = diff_services(view, (&empty, &PayloadVersions::new()), (&spec, &PayloadVersions::new()));
+    as_added(fields.into_iter().filter(|field| !ROUTINE_FIELDS.iter().any(|routine| field.path.starts_with(routine))).collect())
+}
+
+/// Turns the differences from an empty spec into the fields of a new object.
+#[must_use]
+pub fn as_added(fields: Vec<FieldChange>) -> Vec<FieldChange> {
+    let is_shown =
+        |field: &FieldChange| field.new.is_some() && field.path != "Name" && field.path.strip_prefix("Labels.") != Some(STACK_LABEL);
+    fields.into_iter().filter(is_shown).map(|field| FieldChange { old: None, ..field }).collect()
 }
 
 /// Writes sizes, durations and cores as a stack file does. It never rounds, so different values stay different.

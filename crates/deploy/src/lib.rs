@@ -17,7 +17,7 @@ mod plan;
 mod service_history;
 
 pub use deployment::*;
-pub use diff::{diff_services, with_network_names};
+pub use diff::{as_added, diff_services, with_network_names};
 pub use history::{
     RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed, plan_rollback, repository_of, stack_history,
     stack_source,

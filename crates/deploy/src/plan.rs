@@ -1,29 +1,24 @@
 //! Says what a change of a service does to its tasks, and why.
 
-use crate::{diff_services, needs_retry};
+use crate::{diff::list_new_fields, diff_services, needs_retry};
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_planner::{UpdateSettings, canary_policy, is_desired, is_suspended, is_up_to_date, replicas, runs_on_update, service_status};
 use swarm_state::{Service, State};
 use swarm_types::{
-    Extensions, ROUTE_LABEL, ServiceId, ServiceSpec,
+    Extensions, ROUTE_LABEL, ServiceId,
     access::API_LABEL,
-    deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions, StackPlan},
+    deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, StackPlan},
     host_access::HostOption,
     sidecar::{SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, is_sidecar, primary_name},
 };
 
-/// The plan of a new service shows only these fields. The stack file has the others.
-const NEW_SERVICE_FIELDS: [&str; 2] = ["TaskTemplate.ContainerSpec.Image", "EndpointSpec.Ports"];
-
 /// Describes a service of `after`, in which the planner has not run yet. Returns `None` if the deployment leaves it alone.
 #[must_use]
 pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<ObjectChange> {
-    let diff_from = |spec, versions| diff_services(after, (spec, versions), (&new.current.spec, &new.current.payload_versions));
     let change = ObjectChange { kind: ObjectKind::Service, name: new.current.spec.name.clone(), ..ObjectChange::default() };
     let Some(old) = before.service(new.id) else {
-        let mut fields = diff_from(&ServiceSpec::default(), &PayloadVersions::new());
-        fields.retain(|field| NEW_SERVICE_FIELDS.contains(&field.path.as_str()));
+        let fields = list_new_fields(after, &new.current.spec);
         let labels = &new.current.spec.labels;
         let effect = match new.current.spec.mode.replicated {
             _ if new.schedule.is_some() => describe_schedule(None, new),
@@ -39,7 +34,8 @@ pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<O
         let effect = if old.job.is_some() { "runs the job again, because it has failed" } else { "tries again, because tasks have failed" };
         return needs_retry(before, old).then(|| ObjectChange { effect: effect.to_owned(), ..change });
     }
-    let fields = diff_from(&old.current.spec, &old.current.payload_versions);
+    let fields =
+        diff_services(after, (&old.current.spec, &old.current.payload_versions), (&new.current.spec, &new.current.payload_versions));
     Some(ObjectChange { effect: describe_update(&after.state, old, new, &fields), fields, ..change })
 }
 

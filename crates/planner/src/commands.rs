@@ -53,7 +53,7 @@ pub fn new_service_with(
         endpoint: endpoint_of(&spec),
         newest_payload_versions: payload_versions.clone(),
         image_configs: Default::default(),
-        current: StoredSpec { spec: Arc::new(spec), template: template.id, registry_auth: None, payload_versions },
+        current: StoredSpec { spec: Arc::new(spec), template: template.id, registry_auth: None, payload_versions, limited_author: None },
         previous: None,
         update: None,
         rollout: None,
@@ -105,9 +105,10 @@ pub fn update_service_with(
     updated.updated_at = now;
     updated.endpoint = endpoint_after(&service.endpoint, &spec);
     raise_newest_versions(&mut updated.newest_payload_versions, &payload_versions, &spec);
-    let registry_auth = service.current.registry_auth.clone();
-    updated.previous =
-        Some(std::mem::replace(&mut updated.current, StoredSpec { spec: Arc::new(spec), template, registry_auth, payload_versions }));
+    updated.previous = Some(std::mem::replace(
+        &mut updated.current,
+        StoredSpec { spec: Arc::new(spec), template, payload_versions, ..service.current.clone() },
+    ));
     updated.update = None;
     updated.rollout = None;
     continue_or_start_canary(service, &mut updated, now);

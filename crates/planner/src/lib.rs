@@ -69,13 +69,14 @@ pub use orchestrator::affinity::nodes_excluded_by_affinity;
 pub use orchestrator::reaper::tasks_per_slot;
 pub use orchestrator::replacement::settings::UpdateSettings;
 pub use payloads::{
-    PayloadPlan, choose_payload_versions, make_payload_current, plan_payloads, remove_payload_versions, replace_payload_data, stage_payload,
+    PayloadPlan, choose_payload_versions, due_payload_versions, make_payload_current, plan_payloads, remove_payload_versions,
+    replace_payload_data, stage_payload,
 };
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
 pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, needs_ingress};
 pub use rebalance::{RebalancePlan, RebalanceRunning, cancel_rebalance, plan_rebalance, rebalance_status};
-pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
+pub use revisions::{canonical_spec, is_same_revision, is_same_spec, record_revision, service_revisions};
 pub use rotations::{differs_only_in_rotations, has_just_rotated, restored_versions, rollback_versions, rotated_version};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::filters::runs_on;
@@ -83,6 +84,7 @@ pub use scheduler::placement_preview::{PlacementForecast, preview_placement};
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};
 pub use sidecars::specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_sidecar};
+pub use specs::admission::SpecAdmission;
 pub use specs::constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
 pub use specs::defaults::insert_defaults;
 pub use specs::spec_diff::is_up_to_date;

@@ -18,7 +18,7 @@ use crate::{
     },
     sidecars::{ServiceQueue, mark_groups, serving::mark_awaiting_primaries},
     slots::{ServiceView, SlotKey, set_membership},
-    specs::template::Templates,
+    specs::{admission::SpecAdmission, template::Templates},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,6 +59,7 @@ pub struct Planner {
     latest: Timestamp,
     /// The time of the last pass.
     planned_at: Timestamp,
+    admission: SpecAdmission,
 }
 
 impl Planner {
@@ -83,6 +84,7 @@ impl Planner {
             leader_since: Timestamp::default(),
             latest: state.services().filter_map(|s| s.rollout.as_ref()).map(rollout_written_at).max().unwrap_or_default(),
             planned_at: Timestamp::default(),
+            admission: SpecAdmission::default(),
         };
         planner.dirty_set.all = true;
         for spec in state.specs() {
@@ -106,6 +108,11 @@ impl Planner {
     #[must_use]
     pub fn leading_since(self, at: Timestamp) -> Self {
         Self { leader_since: at, ..self }
+    }
+
+    #[must_use]
+    pub fn with_admission(self, admission: SpecAdmission) -> Self {
+        Self { admission, ..self }
     }
 
     /// Updates the cache with the events of a log entry. `state` is the state after that entry.
@@ -207,6 +214,7 @@ impl Planner {
         let mut pass =
             PlanningPass::new(state, now, &self.drained, &self.templates, &self.views, loads, dirty_set, ids, evicted, &self.swappable);
         pass.leader_since = self.leader_since;
+        pass.admission = self.admission;
         pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
         advance_moves(&mut pass);
         let mut progress = Progress::Complete;

@@ -10,7 +10,10 @@ use crate::{
     revisions::record_revision,
     rotations::keep_rotations,
     slots::{ServiceView, SlotKey},
-    specs::template::{Template, Templates},
+    specs::{
+        admission::SpecAdmission,
+        template::{Template, Templates},
+    },
     volumes::{records::VolumeRecords, writers::explain_former_writer},
 };
 use smallvec::SmallVec;
@@ -49,6 +52,7 @@ pub(crate) struct PlanningPass<'a> {
     pub(crate) now: Timestamp,
     /// The start of this leadership. Agents could not report before it.
     pub(crate) leader_since: Timestamp,
+    pub(crate) admission: SpecAdmission,
     pub(crate) drained: &'a BTreeSet<NodeId>,
     pub(crate) templates: &'a Templates,
     pub(crate) views: &'a BTreeMap<ServiceId, ServiceView>,
@@ -90,6 +94,7 @@ impl<'a> PlanningPass<'a> {
             state,
             now,
             leader_since: Timestamp::default(),
+            admission: SpecAdmission::default(),
             drained,
             templates,
             views,

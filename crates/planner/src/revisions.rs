@@ -58,7 +58,8 @@ pub fn is_same_revision(one: &StoredSpec, other: &StoredSpec) -> bool {
 }
 
 /// Like [`is_same_revision`], without the versions of secrets and configs.
-pub(crate) fn is_same_spec(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+#[must_use]
+pub fn is_same_spec(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     one == other || without_count(one) == without_count(other)
 }
 

@@ -217,6 +217,9 @@ pub struct StoredSpec {
     pub registry_auth: Option<Arc<swarm_types::RegistryAuth>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub payload_versions: swarm_types::deploy::PayloadVersions,
+    /// The client that wrote the spec, if it was no admin of the cluster. Each later use then passes admission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limited_author: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

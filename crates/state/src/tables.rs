@@ -290,12 +290,17 @@ impl State {
         self.secret(id.into()).map(|secret| &secret.spec).or_else(|| self.config(id.into()).map(|config| &config.spec))
     }
 
-    /// Omits the secrets and configs whose data has never changed.
+    /// Omits an admin's secrets and configs whose data has never changed.
     pub fn payload_versions(&self) -> impl Iterator<Item = &Arc<PayloadVersion>> {
         self.payload_versions.values()
     }
 
-    /// Returns the versions in ascending order, or none if the data has never changed.
+    #[must_use]
+    pub fn payload_version(&self, id: PayloadVersionId) -> Option<&Arc<PayloadVersion>> {
+        self.payload_versions.get(&id)
+    }
+
+    /// Returns its part of [`Self::payload_versions`] in ascending order.
     pub fn versions_of_payload(&self, payload: PayloadId) -> impl DoubleEndedIterator<Item = &Arc<PayloadVersion>> {
         let [first, last] = [0, u64::MAX].map(|number| PayloadVersionId { payload, number });
         self.payload_versions.range(first..=last).map(|(_, version)| version)

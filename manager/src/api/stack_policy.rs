@@ -1,8 +1,8 @@
-//! Ties a write to the policy of its stack: it checks the quota, the budgets and the names, and restricts the stack of a deployer.
+//! Ties a write to the policy of its stack: it checks user data, the quota, the budgets and the names, and restricts the stack of a deployer.
 
 use crate::store::Store;
 use std::sync::Arc;
-use swarm_access::{Denial, View, check_budget, check_quota, check_stack_names};
+use swarm_access::{Denial, View, check_budget, check_quota, check_stack_names, user_data::check_service_change};
 use swarm_state::{Batch, Change, Guard, Key, Object, State};
 use swarm_types::{
     Actor, Labels, StackPolicyId,
@@ -27,7 +27,7 @@ pub(crate) fn enforce(view: &View, changes: &mut Vec<Change>, only_scales: bool)
 }
 
 /// A conflict leaves the copy unchanged, and the proposal then reports it.
-fn state_after(view: &View, changes: &[Change]) -> State {
+pub(super) fn state_after(view: &View, changes: &[Change]) -> State {
     let mut after = view.state.clone();
     after.apply(after.applied() + 1, vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }]);
     after
@@ -35,6 +35,7 @@ fn state_after(view: &View, changes: &[Change]) -> State {
 
 /// Like [`enforce`]. The objects that do not grow count as they are in `others`.
 pub(super) fn enforce_beside(view: &View, others: &State, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
+    check_services(view, changes)?;
     let guard = enforce_limits(view, others, changes, only_scales)?;
     let reserved = check_stack_names(&view.state, changes)?;
     changes.extend(reserved.map(|stack| Change::update(Object::StackPolicy(stored_or_new(&view.state, &stack)))));
@@ -69,6 +70,19 @@ fn enforce_limits(view: &View, others: &State, changes: &mut Vec<Change>, only_s
     }
     changes.push(Change::update(Object::StackPolicy(policy)));
     Ok(None)
+}
+
+/// Checks the user data of each written service, whichever client or controller writes it.
+fn check_services(view: &View, changes: &[Change]) -> Result<(), Denial> {
+    let state = &view.state;
+    let services = Vec::from_iter(
+        changes.iter().filter_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None }),
+    );
+    if services.is_empty() || state.access().policies().next().is_none() {
+        return Ok(());
+    }
+    let after = state_after(view, changes);
+    services.into_iter().try_for_each(|new| check_service_change(&after, state.service(new.id).map(|old| &**old), new))
 }
 
 /// Warns if the write of an object with these labels will restrict a stack that has services.

@@ -3,6 +3,7 @@
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{node_reports::UsageCache, store::ProposeError};
 use std::time::Duration;
+use swarm_access::user_data::USER_DATA_ADMISSION;
 use swarm_planner::CanaryJudge;
 use swarm_state::{Event, Key};
 
@@ -13,7 +14,7 @@ pub(super) struct Canaries {
 
 impl Canaries {
     pub(super) fn new(usage: UsageCache) -> Self {
-        Self { judge: CanaryJudge::default(), usage }
+        Self { judge: CanaryJudge::new(USER_DATA_ADMISSION), usage }
     }
 }
 

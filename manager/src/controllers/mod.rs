@@ -12,7 +12,7 @@ pub(crate) mod certificates;
 pub(crate) mod deployer;
 mod hints;
 mod image_manifests;
-mod payloads;
+pub(crate) mod payloads;
 mod planner;
 mod registry_logins;
 mod root_rotation;

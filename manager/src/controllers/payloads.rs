@@ -1,13 +1,17 @@
 //! Moves services to the current versions of their secrets and configs, and deletes unused versions.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::store::ProposeError;
+use crate::{api::enforce_stack_policy, store::ProposeError};
 use futures_util::{StreamExt as _, stream};
 use std::time::Duration;
-use swarm_planner::plan_payloads;
-use swarm_state::{Event, Key};
+use swarm_access::{View, user_data::has_user_data};
+use swarm_planner::{PayloadPlan, plan_payloads};
+use swarm_state::{Change, Event, Key, State};
+use swarm_types::Timestamp;
 
 const CONCURRENT_BATCHES_MAX: usize = 32;
+/// A task or a node may end a refusal, and neither wakes this controller.
+const REFUSAL_RECHECK: Duration = Duration::from_secs(10);
 
 pub(super) struct Payloads;
 
@@ -22,7 +26,7 @@ impl Controller for Payloads {
 
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let now = crate::now();
-        let plan = plan_payloads(&term.store.state(), now, &mut rand::random::<[u8; 16]>);
+        let plan = plan_admitted(&term.store.state(), now);
         let mut result = Ok(plan.next_pass_at.map(|at| at.since(now)));
         let mut proposals = stream::iter(plan.batches).map(|batch| term.store.propose(batch)).buffered(CONCURRENT_BATCHES_MAX);
         while let Some(proposed) = proposals.next().await {
@@ -34,4 +38,21 @@ impl Controller for Payloads {
         }
         Ok(result?)
     }
+}
+
+/// Leaves out each update with user data that the policy of its stack refuses. The check `grants` of the doctor reports those.
+pub(crate) fn plan_admitted(state: &State, now: Timestamp) -> PayloadPlan {
+    let mut plan = plan_payloads(state, now, &mut rand::random::<[u8; 16]>);
+    let planned = plan.batches.len();
+    plan.batches.retain_mut(|batch| {
+        let written =
+            batch.changes.iter().find_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
+        let Some(service) = written.filter(|service| has_user_data(state, &service.current)) else { return true };
+        let view = View::of_controller(state.clone(), &service.current.spec.labels);
+        enforce_stack_policy(&view, &mut batch.changes, true).map(|guard| batch.guards.extend(guard)).is_ok()
+    });
+    if plan.batches.len() < planned {
+        plan.next_pass_at = plan.next_pass_at.into_iter().chain([now.after(REFUSAL_RECHECK)]).min();
+    }
+    plan
 }

@@ -3,6 +3,7 @@
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::store::{Committed, ProposeError, Store};
 use std::{collections::BTreeMap, time::Duration};
+use swarm_access::user_data::USER_DATA_ADMISSION;
 use swarm_metrics::{Counter, Histogram, duration_histogram};
 use swarm_planner::{Planner, is_restart};
 use swarm_state::{Batch, Event, Object, State};
@@ -65,12 +66,12 @@ impl PlannerController {
         tracing::info!("planning");
         metrics.restarts.send_modify(BTreeMap::clear);
         let state = term.store.state();
-        let planner = Planner::new(&state).leading_since(term.since);
+        let planner = Planner::new(&state).with_admission(USER_DATA_ADMISSION).leading_since(term.since);
         Self { metrics, planner, state, leader_since: term.since, needs_barrier: term.is_resumed, is_disk_full: false, conflicts: 0 }
     }
 
     fn rebuild_cache(&mut self) {
-        self.planner = Planner::new(&self.state).leading_since(self.leader_since);
+        self.planner = Planner::new(&self.state).with_admission(USER_DATA_ADMISSION).leading_since(self.leader_since);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Adds the limits and the constraints of a stack to a template. A second completion changes nothing, so it restarts no task.
 
 use super::logging::complete_log_driver;
+use std::collections::BTreeSet;
 use swarm_state::State;
 use swarm_types::{
     MountType, TaskSpec,
@@ -43,12 +44,26 @@ pub(super) fn complete(state: &State, policy: &StackPolicy, template: &mut TaskS
     }
     complete_log_driver(state, &mut template.log_driver);
     let constraints = &mut template.placement.get_or_insert_default().constraints;
-    let no_managers = (!policy.grants.has(GrantKind::Managers, "")).then_some(NO_MANAGERS);
-    for required in policy.constraints.iter().map(String::as_str).chain(no_managers) {
+    for required in required_constraints(policy) {
         if !constraints.iter().any(|constraint| constraint == required) {
             constraints.push(required.to_owned());
         }
     }
+}
+
+fn required_constraints(policy: &StackPolicy) -> impl Iterator<Item = &str> {
+    let no_managers = (!policy.grants.has(GrantKind::Managers, "")).then_some(NO_MANAGERS);
+    policy.constraints.iter().map(String::as_str).chain(no_managers)
+}
+
+/// Accepts the usual other spellings of an admin.
+pub(crate) fn missing_constraints<'a>(policy: &'a StackPolicy, template: &TaskSpec) -> Vec<&'a str> {
+    let normalize = |text: &str| match text.replace(" == ", "==").replace(" != ", "!=") {
+        text if text == "node.role==worker" => NO_MANAGERS.to_owned(),
+        text => text,
+    };
+    let own = BTreeSet::from_iter(template.placement.iter().flat_map(|placement| &placement.constraints).map(|text| normalize(text)));
+    required_constraints(policy).filter(|required| !own.contains(&normalize(required))).collect()
 }
 
 /// A default is never below the reservation. Returns the memory limit.

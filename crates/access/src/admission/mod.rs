@@ -16,7 +16,7 @@ mod sidecars;
 mod completion;
 
 pub use completion::complete_admin_limits;
-pub(crate) use completion::{default_cpus, default_memory};
+pub(crate) use completion::{default_cpus, default_memory, missing_constraints};
 pub use host_options::stack_host_access;
 pub use sidecars::check_sidecar_group;
 
@@ -26,8 +26,8 @@ use std::sync::Arc;
 use swarm_planner::is_on_node;
 use swarm_state::Task;
 use swarm_types::{
-    Labels, NetworkCreate, PayloadSpec, STACK_LABEL, ServiceSpec, StackPolicyId,
-    access::{API_LABEL, GrantKind, Grants, ServiceAccount, StackCheck, StackPolicy, Violation, stack_of},
+    Labels, NetworkCreate, PayloadSpec, ROUTE_LABEL, STACK_LABEL, ServiceSpec, StackPolicyId,
+    access::{API_LABEL, Grant, GrantKind, Grants, ServiceAccount, StackCheck, StackPolicy, Violation, stack_of},
 };
 
 /// The rules for the objects of one stack.
@@ -64,7 +64,7 @@ impl<'a> Admission<'a> {
         Err(Denial(reason))
     }
 
-    fn of_stack(view: &'a View, stack: &str) -> Self {
+    pub(crate) fn of_stack(view: &'a View, stack: &str) -> Self {
         let without_grants = || Arc::new(StackPolicy::new(StackPolicyId::from_random([0; 16]), stack));
         Self {
             view,
@@ -82,6 +82,22 @@ impl<'a> Admission<'a> {
     #[must_use]
     pub fn is_privileged(&self, spec: &ServiceSpec) -> bool {
         !self.list(String::new(), Origin::Stored(Risk::OtherStacks), |checker| service::check_service(checker, spec)).is_empty()
+    }
+
+    /// Lists what would keep a deployer from deploying a stored spec now, and the constraints that it lacks.
+    pub(crate) fn list_stored(&self, stored: &ServiceSpec) -> Vec<Violation> {
+        let mut spec = stored.clone();
+        // The table of the built-in proxy follows the grants by itself.
+        if self.view.state.proxy().is_some() {
+            spec.labels.retain(|name, _| name != ROUTE_LABEL && !name.starts_with("traefik.http."));
+        }
+        self.list(String::new(), Origin::Stored(Risk::Deployment), |checker| {
+            complete_and_check(checker, &mut spec);
+            for constraint in missing_constraints(&self.policy, &stored.task_template) {
+                let grant = (!self.policy.constraints.contains(constraint)).then(|| Grant::new(GrantKind::Managers, ""));
+                checker.report(Risk::Host, "Placement", format!("the service lacks the constraint {constraint}"), grant);
+            }
+        })
     }
 
     pub fn admit_network(&self, spec: &NetworkCreate) -> Result<(), Denial> {

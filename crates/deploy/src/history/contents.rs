@@ -47,10 +47,10 @@ pub(crate) fn rotate_service(state: &State, service: &RevisionService) -> Revisi
 
 /// A forced restart is no part of a revision.
 pub(super) fn capture_service(state: &State, stored: &StoredSpec) -> RevisionService {
-    let StoredSpec { spec, payload_versions, registry_auth, .. } = stored.clone();
+    let StoredSpec { spec, payload_versions, registry_auth, limited_author, .. } = stored.clone();
     let mut spec = with_network_names(state, Arc::unwrap_or_clone(spec));
     spec.task_template.force_update = 0;
-    RevisionService { spec: Arc::new(spec), payload_versions, registry_auth, depends_on: Vec::new() }
+    RevisionService { spec: Arc::new(spec), payload_versions, registry_auth, depends_on: Vec::new(), limited_author }
 }
 
 pub(crate) fn current_payload_versions(state: &State, stack: &str) -> PayloadVersions {

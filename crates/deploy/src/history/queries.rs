@@ -9,7 +9,7 @@ use super::{
     counts::rollback_count,
     revision_of, stack_services, visible_stack,
 };
-use crate::{diff_services, order::is_job};
+use crate::{diff::list_new_fields, diff_services, order::is_job};
 use swarm_access::View;
 use swarm_planner::service_revisions;
 use swarm_state::{RevisionEntry, RevisionService, Service, ServiceRevision, Stack, StackRevision, State, StoredSpec};
@@ -54,8 +54,13 @@ pub fn stack_history(view: &View, name: &str) -> Vec<Revision> {
 
 /// Returns the stack file of the newest revision that has one.
 #[must_use]
-pub fn stack_source<'a>(view: &'a View, name: &str) -> Option<&'a StackSource> {
-    visible_stack(view, name)?.revisions.iter().rev().find_map(|entry| revision_of(&view.state, entry.id).source.as_ref())
+pub fn stack_source(view: &View, name: &str) -> Option<StackSource> {
+    let mut source =
+        visible_stack(view, name)?.revisions.iter().rev().find_map(|entry| revision_of(&view.state, entry.id).source.clone())?;
+    // Release 0.1.0 has stored no author.
+    let has_no_deployer = source.author.is_empty() && view.state.access().policy(name).is_none_or(|policy| !policy.restricted);
+    source.is_trusted |= has_no_deployer || view.principal.limited_author().is_some_and(|reader| reader == source.author);
+    Some(source)
 }
 
 /// `to` defaults to the newest revision, and `from` to the one before `to`. The oldest revision is compared with an empty stack.
@@ -73,7 +78,7 @@ pub fn diff_revisions(view: &View, name: &str, from: Option<u64>, to: Option<u64
             (Some(old), Some(new)) => {
                 (ObjectAction::Update, diff_services(view, (&old.spec, &old.payload_versions), (&new.spec, &new.payload_versions)))
             }
-            (None, _) => (ObjectAction::Create, Vec::new()),
+            (None, Some(new)) => (ObjectAction::Create, list_new_fields(view, &new.spec)),
             (_, None) => (ObjectAction::Remove, Vec::new()),
         };
         ObjectChange { name: name.to_owned(), action, fields, ..ObjectChange::default() }

@@ -37,6 +37,13 @@ pub(super) fn check_autoscaling(inputs: &Observations<'_>, service: &Service) ->
     Some(Problem::of_service(service, inputs.now, format!("{name} cannot follow its load"), message, &advice))
 }
 
+pub(super) fn check_grants(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
+    let denial = swarm_access::user_data::check_stored_service(&inputs.view.state, service).err()?;
+    let title = format!("{} is held back by the policy of its stack", service.current.spec.name);
+    let advice = "Its tasks keep running. Change the policy, or deploy the service within it.";
+    Some(Problem::of_service(service, inputs.now, title, &denial.0, advice))
+}
+
 pub(super) fn check_last_run(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     describe_failed_run(inputs.view, service, inputs.now).or_else(|| describe_skipped_run(service))
 }

@@ -6,7 +6,7 @@ use super::{
     comparison::{Comparison, compare},
     count_running_slots, is_running,
 };
-use crate::revisions::record_revision;
+use crate::{revisions::record_revision, specs::admission::SpecAdmission};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::{Batch, Change, Guard, Key, Object, Service, State, Task};
 use swarm_types::{Actor, NodeState, ServiceId, TaskId, Timestamp, canary::CanaryCounts};
@@ -30,9 +30,15 @@ pub struct ProxyReport {
 #[derive(Debug, Default)]
 pub struct CanaryJudge {
     healthy_since: BTreeMap<(ServiceId, Vec<TaskId>), Duration>,
+    admission: SpecAdmission,
 }
 
 impl CanaryJudge {
+    #[must_use]
+    pub fn new(admission: SpecAdmission) -> Self {
+        Self { admission, ..Self::default() }
+    }
+
     /// Returns one batch per verdict. `clock` is monotonic, so a step of the time shortens no period. `traffic` returns `None` for a
     /// service that is not behind the proxy.
     pub fn plan(
@@ -50,7 +56,13 @@ impl CanaryJudge {
             let key = (service.id, tasks.iter().map(|task| task.id).collect());
             let since = earlier.get(&key).copied().filter(|_| !tasks.is_empty()).unwrap_or(clock);
             self.healthy_since.insert(key, since);
-            let decided = match decide(period, clock.saturating_sub(since), traffic(service).as_deref()) {
+            let mut decision = decide(period, clock.saturating_sub(since), traffic(service).as_deref());
+            if matches!(decision, CanaryDecision::Promote)
+                && let Err(refusal) = self.admission.check(state, &service.current)
+            {
+                decision = CanaryDecision::RollBack(refusal);
+            }
+            let decided = match decision {
                 CanaryDecision::Wait(_) => continue,
                 CanaryDecision::Promote => promoted(service, now),
                 CanaryDecision::RollBack(reason) => {

@@ -22,7 +22,13 @@ pub fn is_suspended(schedule: &ScheduleState, spec: &ServiceSpec) -> bool {
 }
 
 /// Handles the occurrences up to `now`, of which only the newest may start a run. Returns the next occurrence.
-pub(crate) fn handle_due(schedule: &mut ScheduleState, spec: &ServiceSpec, now: Timestamp) -> Option<Timestamp> {
+/// `admit` may refuse that run.
+pub(crate) fn handle_due(
+    schedule: &mut ScheduleState,
+    spec: &ServiceSpec,
+    now: Timestamp,
+    admit: impl FnOnce() -> Result<(), String>,
+) -> Option<Timestamp> {
     let calendar = Calendar::of(spec).filter(|_| !is_suspended(schedule, spec))?;
     let first = calendar.first_after(schedule.cursor)?;
     if now < first {
@@ -36,7 +42,10 @@ pub(crate) fn handle_due(schedule: &mut ScheduleState, spec: &ServiceSpec, now: 
         record_skipped(schedule, first, missed as u64, "no leader was ready in time, or the clock went forward".to_owned(), now);
     }
     schedule.cursor = now;
-    if !is_late && let Err(reason) = mark_handled(schedule, &calendar, newest).and_then(|()| begin_run(schedule, spec, Some(newest), now)) {
+    if !is_late
+        && let Err(reason) =
+            mark_handled(schedule, &calendar, newest).and_then(|()| admit()).and_then(|()| begin_run(schedule, spec, Some(newest), now))
+    {
         record_skipped(schedule, newest, 1, reason, now);
     }
     calendar.first_after(now)

@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{Node, State, Task};
-use swarm_types::{Availability, NodeId, NodeState, TaskId, TaskState, Timestamp};
+use swarm_types::{Availability, NodeId, NodeState, Role, TaskId, TaskState, Timestamp, access::GrantKind};
 
 const ENFORCER_ERROR: &str = "assigned node no longer meets constraints";
 const NODE_DOWN: &str = "node has been down for 24 hours";
@@ -67,7 +67,9 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
                 pass.edit(key, task.id, |task| task.status = status);
             }
             OrphanDecision::RecheckAt(at) => pass.recheck_at(at, key),
-            OrphanDecision::Keep if should_reject(pass, task, node) => {
+            OrphanDecision::Keep
+                if should_reject(pass, task, node) || node.is_some_and(|node| is_on_forbidden_manager(pass, task, node)) =>
+            {
                 pass.edit(key, task.id, |task| {
                     task.status.state = TaskState::Rejected;
                     task.status.timestamp = now;
@@ -88,6 +90,16 @@ fn should_reject(pass: &ServicePass<'_, '_>, task: &Task, node: Option<&Node>) -
     let Some(node) = node.filter(|n| is_ready(n) && is_desired(task)) else { return false };
     let is_unfit = || violates_own_placement(task, node, pass.planning.templates) && !pass.template_for(task).fits(node);
     pass.planning.evicted.contains(&task.id) || (!pass.is_global || pass.is_sidecar) && is_unfit()
+}
+
+/// Whether the node of a restricted task was promoted. Neither a pause of the node nor a newer template excuses that.
+fn is_on_forbidden_manager(pass: &ServicePass<'_, '_>, task: &Task, node: &Node) -> bool {
+    let state = pass.planning.state;
+    let policy = || state.access().restriction(state.task_owner_labels(task)?);
+    node.role == Role::Manager
+        && is_desired(task)
+        && violates_own_placement(task, node, pass.planning.templates)
+        && policy().is_some_and(|policy| !policy.grants.has(GrantKind::Managers, ""))
 }
 
 /// Returns the tasks that must leave an overcommitted node. The oldest tasks stay.

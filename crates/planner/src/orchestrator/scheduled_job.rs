@@ -45,7 +45,8 @@ pub(super) fn reconcile_scheduled_job(pass: &mut ServicePass<'_, '_>, stored: &S
     pass.all_slots().into_iter().for_each(|key| orphans::end_lost_tasks(pass, key));
     end_finished_runs(pass, &mut schedule);
     let grace_end = schedule.active.keys().filter_map(|number| grace_end(pass, &schedule, *number)).find(|end| now < *end);
-    let next = grace_end.or_else(|| handle_due(&mut schedule, &pass.service().current.spec, now));
+    let admit = || pass.planning.admission.check(pass.planning.state, &pass.service().current);
+    let next = grace_end.or_else(|| handle_due(&mut schedule, &pass.service().current.spec, now, admit));
     if schedule.last_number != stored.last_number {
         // A global run without a node fails at once.
         end_finished_runs(pass, &mut schedule);

@@ -42,6 +42,14 @@ pub fn choose_payload_versions(
     chosen.filter(|(_, number)| *number != 1).map(|(id, number)| (id.to_string(), number)).collect()
 }
 
+/// Returns the versions that the leader will give to a service which lags behind.
+#[must_use]
+pub fn due_payload_versions(state: &State, service: &Service) -> Option<PayloadVersions> {
+    let spec = &service.current.spec;
+    let lags = !spec.labels.contains_key(PIN_LABEL) && spec.task_template.payload_ids().any(|id| has_newer_version(state, service, id));
+    lags.then(|| choose_payload_versions(state, Some(service), spec, None))
+}
+
 /// Whether the service should follow the current version. That would run a job again, or replace the spec that a canary tests.
 pub(super) fn has_newer_version(state: &State, service: &Service, id: PayloadId) -> bool {
     !runs_on_update(service)

@@ -10,6 +10,6 @@ mod choice;
 mod following;
 mod versions;
 
-pub use choice::choose_payload_versions;
+pub use choice::{choose_payload_versions, due_payload_versions};
 pub use following::{PayloadPlan, plan_payloads};
 pub use versions::{make_payload_current, remove_payload_versions, replace_payload_data, stage_payload};

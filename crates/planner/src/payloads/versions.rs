@@ -84,7 +84,7 @@ pub(super) fn current_version(state: &State, id: PayloadId) -> (u64, CurrentVers
         VersionContent::Current(details) => Some((stored.id.number, details)),
         VersionContent::Stored(_) => None,
     });
-    stored.unwrap_or((1, CurrentVersion { number_max: 1, held_since: None, last_rotation: 0 }))
+    stored.unwrap_or((1, CurrentVersion::FIRST))
 }
 
 fn switch_version(state: &State, id: PayloadId, number: u64, edit: impl FnOnce(&mut CurrentVersion)) -> Vec<Change> {
@@ -101,7 +101,8 @@ fn switch_version(state: &State, id: PayloadId, number: u64, edit: impl FnOnce(&
 fn put_version(state: &State, payload: PayloadId, number: u64, content: VersionContent) -> Change {
     let id = PayloadVersionId { payload, number };
     let version = state.version(Key::PayloadVersion(id)).unwrap_or_default();
-    Change::update(Object::PayloadVersion(Arc::new(PayloadVersion { id, version, content })))
+    let limited_author = state.payload_version(id).and_then(|stored| stored.limited_author.clone());
+    Change::update(Object::PayloadVersion(Arc::new(PayloadVersion { id, version, content, limited_author })))
 }
 
 fn delete_version(stored: &Arc<PayloadVersion>) -> Change {

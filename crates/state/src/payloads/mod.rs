@@ -1,7 +1,7 @@
 //! Stores secrets and configs, which together are called payloads.
 //!
-//! A payload holds the data of its current version. It has no [`PayloadVersion`] until its data first changes, so versions cost nothing
-//! where they are not used. From then on exactly one of its versions is [`VersionContent::Current`].
+//! A payload holds the data of its current version. It has no [`PayloadVersion`] until its data first changes or comes from a deployer,
+//! so versions cost nothing where they are not used. From then on exactly one of its versions is [`VersionContent::Current`].
 
 mod table;
 
@@ -15,6 +15,9 @@ pub struct PayloadVersion {
     pub id: PayloadVersionId,
     pub version: Version,
     pub content: VersionContent,
+    /// The client that wrote the data, if it was no admin of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limited_author: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -34,4 +37,8 @@ pub struct CurrentVersion {
     /// The newest version of a secret that `secret update` has stored, or zero. The versions below it count as revoked.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub last_rotation: u64,
+}
+
+impl CurrentVersion {
+    pub const FIRST: Self = Self { number_max: 1, held_since: None, last_rotation: 0 };
 }

@@ -43,4 +43,7 @@ pub struct RevisionService {
     /// The API never returns them.
     pub registry_auth: Option<Arc<RegistryAuth>>,
     pub depends_on: Vec<Dependency>,
+    /// See [`StoredSpec::limited_author`](crate::StoredSpec::limited_author).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limited_author: Option<String>,
 }

@@ -90,7 +90,7 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         Key::Spec(_) => Object::Spec(Arc::new(spec(which, "web"))),
         Key::PayloadVersion(id) => {
             let content = swarm_state::VersionContent::Stored(vec![detail].into());
-            Object::PayloadVersion(Arc::new(swarm_state::PayloadVersion { id, version, content }))
+            Object::PayloadVersion(Arc::new(swarm_state::PayloadVersion { id, version, content, limited_author: None }))
         }
         Key::Secret(_) => {
             let secret = payload(which, NAMES[usize::from(detail % 4)]);

@@ -11,12 +11,14 @@ use crate::api::{
     unsupported,
 };
 use std::{marker::PhantomData, sync::Arc};
-use swarm_access::{Admission, View, check_new_payload_data, check_version_space};
+use swarm_access::{
+    Admission, View, check_new_payload_data, check_payload_canaries, check_version_space, user_data::attribute_payload_version,
+};
 use swarm_planner::replace_payload_data;
 use swarm_state::{Change, Guard, State};
 use swarm_types::{
-    CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadId, PayloadObject, PayloadSpec, SecretId, Version,
-    validate::check_payload,
+    CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadId, PayloadObject, PayloadSpec, PayloadVersionId, SecretId,
+    Version, validate::check_payload,
 };
 
 pub(in crate::api) struct CreatePayload<K> {
@@ -55,22 +57,25 @@ impl<K: PayloadKind> CreatePayload<K> {
 }
 
 impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
-    type Resolved = ();
+    /// The limited author.
+    type Resolved = Option<String>;
     type Output = K;
 
-    fn resolve(&self, view: &View, _: &str) -> ApiResult<()> {
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {
         if let Some(admission) = Admission::of(view, &self.spec.labels, None)? {
             admission.admit_payload(K::GRANT, &self.spec, &check_certificate::<K>(&self.spec.labels, &self.spec.data)?)?;
         }
         check_certificate_size::<K>(&view.state, &self.spec, &self.spec.data)?;
         match K::named(&view.state, &self.spec.name) {
             Some(_) => Err(ApiError::already_exists(format!("{} {} already exists", K::NOUN, self.spec.name))),
-            None => Ok(()),
+            None => Ok(view.principal.limited_author()),
         }
     }
 
-    fn plan(&self, _: &State, (): ()) -> ApiResult<WritePlan<K>> {
-        Ok(WritePlan::new(vec![Change::create(K::into_object(Arc::clone(self)))], self.id))
+    fn plan(&self, state: &State, author: Self::Resolved) -> ApiResult<WritePlan<K>> {
+        let mut changes = vec![Change::create(K::into_object(Arc::clone(self)))];
+        attribute_payload_version(state, author, PayloadVersionId { payload: self.id.into(), number: 1 }, &mut changes);
+        Ok(WritePlan::new(changes, self.id))
     }
 }
 
@@ -80,6 +85,8 @@ pub(in crate::api) struct UpdatePayload<K> {
     version: Version,
     /// Whether the client says that it will not update the services of the stack itself.
     follows_now: bool,
+    /// A deployment checks the services that use the data as it leaves them.
+    is_staged: bool,
     kind: PhantomData<K>,
 }
 
@@ -89,7 +96,7 @@ impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let spec = request.json()?;
         let version = request.query.version(K::NOUN).map_err(|_| ApiError::bad_request(format!("invalid {} version", K::NOUN)))?;
-        Ok(Self { spec, version, follows_now: request.query.strict_flag("follow")?, kind: PhantomData })
+        Ok(Self { spec, version, follows_now: request.query.strict_flag("follow")?, is_staged: false, kind: PhantomData })
     }
 
     fn validate(self, _: &ApiRequest) -> ApiResult<Self> {
@@ -98,8 +105,8 @@ impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
 }
 
 impl<K> UpdatePayload<K> {
-    pub(in crate::api) fn new(spec: PayloadSpec, version: Version) -> Self {
-        Self { spec, version, follows_now: false, kind: PhantomData }
+    pub(in crate::api) fn staged(spec: PayloadSpec, version: Version) -> Self {
+        Self { spec, version, follows_now: false, is_staged: true, kind: PhantomData }
     }
 
     /// Clients send back the spec that they read, which has no data for a secret.
@@ -109,7 +116,8 @@ impl<K> UpdatePayload<K> {
 }
 
 impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
-    type Resolved = PayloadObject<K>;
+    /// With the limited author.
+    type Resolved = (PayloadObject<K>, Option<String>);
     type Output = ();
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
@@ -119,15 +127,18 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
             let new_data = self.new_data(&object.spec);
             let hosts = check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
             admission.admit_payload(K::GRANT, &self.spec, &hosts)?;
-            if new_data.is_some() {
+            if new_data.is_some() && !self.is_staged {
                 check_new_payload_data(view, object.id.into())?;
+                check_payload_canaries(view, object.id.into())?;
+            }
+            if new_data.is_some() {
                 check_version_space(view, object.id.into())?;
             }
         }
-        Ok(PayloadObject::clone(object))
+        Ok((PayloadObject::clone(object), view.principal.limited_author()))
     }
 
-    fn check(&self, _: &Context, state: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {
+    fn check(&self, _: &Context, state: &State, (object, _): &Self::Resolved) -> ApiResult<Vec<Guard>> {
         if self.spec.name != object.spec.name {
             return Err(ApiError::invalid_argument("only updates to Labels are allowed"));
         }
@@ -143,15 +154,19 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         if self.version == object.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
     }
 
-    fn plan(&self, state: &State, mut object: Self::Resolved) -> ApiResult<WritePlan<()>> {
+    fn plan(&self, state: &State, (mut object, author): Self::Resolved) -> ApiResult<WritePlan<()>> {
         object.spec.labels.clone_from(&self.spec.labels);
         object.updated_at = crate::now();
         let mut plan = WritePlan::new(Vec::new(), ());
+        let payload = object.id.into();
+        let mut number = state.current_payload_version(payload);
         if let Some(data) = self.new_data(&object.spec) {
             object.spec.data = data.clone();
-            let (number, changes) = replace_payload_data(state, object.id.into(), (!self.follows_now).then_some(object.updated_at));
-            plan.changes = changes;
+            (number, plan.changes) = replace_payload_data(state, payload, (!self.follows_now).then_some(object.updated_at));
             plan.detail = format!("version {number}");
+        }
+        if !self.spec.data.is_empty() {
+            attribute_payload_version(state, author, PayloadVersionId { payload, number }, &mut plan.changes);
         }
         plan.changes.insert(0, Change::update(K::into_object(Arc::new(object))));
         Ok(plan)

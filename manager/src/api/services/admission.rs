@@ -17,10 +17,13 @@ use crate::api::{
     status::ApiResult,
 };
 use std::sync::Arc;
-use swarm_access::{Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec};
+use swarm_access::{
+    Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec,
+    user_data::{attribute_update, check_user_data, complete_placement, describe_takeover},
+};
 use swarm_deploy::{repository_of, rollback_target};
 use swarm_planner::{
-    CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with,
+    CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update, choose_payload_versions, is_same_spec, new_service_with,
     rollback_service, rollback_versions, set_registry_auth, start_rollback, track_writers, update_service_with,
 };
 use swarm_planner::{SidecarError, check_sidecar_pairs};
@@ -69,9 +72,14 @@ impl StatelessSteps for CreateService {
     }
 }
 
+pub(in crate::api) struct ResolvedCreation {
+    spec: ServiceSpec,
+    limited_author: Option<String>,
+    warning: Option<String>,
+}
+
 impl StatefulSteps for CreateService {
-    /// With a warning for the client.
-    type Resolved = (ServiceSpec, Option<String>);
+    type Resolved = ResolvedCreation;
     type Output = (ServiceId, Option<String>);
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
@@ -86,22 +94,31 @@ impl StatefulSteps for CreateService {
         } else if view.state.service_named(&spec.name).is_some() {
             return Err(ApiError::ServiceExists(spec.name));
         }
-        let spec = resolve_networks(view, spec)?;
+        let mut spec = resolve_networks(view, spec)?;
+        let restored = if let Some(StackStep::Restore(_, author)) = &self.step { author.clone() } else { None };
+        let limited_author = view.principal.limited_author().or(restored);
+        let versions = choose_versions(&view.state, None, &spec, self.step.as_ref());
+        complete_placement(&view.state, &mut spec, limited_author.is_some(), &versions);
         check_exposure(view, &spec, None, self.step.as_ref())?;
         let warning = describe_consequences(view, &spec, None);
-        Ok((spec, warning))
+        Ok(ResolvedCreation { spec, limited_author, warning })
     }
 
-    fn check(&self, _: &Context, state: &State, (spec, _): &Self::Resolved) -> ApiResult<Vec<Guard>> {
+    fn check(&self, _: &Context, state: &State, ResolvedCreation { spec, .. }: &Self::Resolved) -> ApiResult<Vec<Guard>> {
         check_labels(spec, None)?;
         autoscale::check_spec(spec, None).map_err(ApiError::Autoscale)?;
         check_dependencies(state, spec, None)
     }
 
-    fn plan(&self, state: &State, (spec, warning): Self::Resolved) -> ApiResult<WritePlan<Self::Output>> {
+    fn plan(
+        &self,
+        state: &State,
+        ResolvedCreation { spec, limited_author, warning }: Self::Resolved,
+    ) -> ApiResult<WritePlan<Self::Output>> {
         let versions = choose_versions(state, None, &spec, self.step.as_ref());
         let (id, mut changes) = new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
         set_registry_auth(&mut changes, self.auth.clone());
+        set_limited_author(&mut changes, limited_author);
         track_writers(state, &mut changes, self.connection);
         let warning = if self.step.is_none() { add_data_warnings(warning, state, id, &changes) } else { warning };
         Ok(WritePlan::new(changes, (id, warning)))
@@ -165,6 +182,7 @@ pub(in crate::api) struct ResolvedUpdate {
     auth: Option<Arc<RegistryAuth>>,
     /// The versions of secrets and configs for a rollback.
     restored: Option<PayloadVersions>,
+    limited_author: Option<String>,
     only_scales: bool,
     /// Keeps a failing update from restoring a spec that its client may not deploy.
     drops_previous: bool,
@@ -191,7 +209,17 @@ impl StatefulSteps for UpdateService {
         let service = Arc::clone(service);
         if let Some(spec) = scaled {
             let auth = service.current.registry_auth.clone();
-            return Ok(ResolvedUpdate { service, spec, auth, restored: None, only_scales: true, drops_previous: false, warning: None });
+            let limited_author = service.current.limited_author.clone();
+            return Ok(ResolvedUpdate {
+                service,
+                spec,
+                auth,
+                limited_author,
+                restored: None,
+                only_scales: true,
+                drops_previous: false,
+                warning: None,
+            });
         }
         // A rollback resolves and checks the previous spec again, because its dependencies or its grants may have been removed.
         let rollback = if self.spec.is_none() { rollback_target(&view.state, &service)? } else { None };
@@ -200,17 +228,24 @@ impl StatefulSteps for UpdateService {
         let mut spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?.clone();
         let pin_warning = self.keep_pin(&service, &mut spec);
         let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
-        let spec = resolve_networks(view, spec)?;
+        let mut spec = resolve_networks(view, spec)?;
+        let limited_author = self.choose_author(view, &service, previous, &spec);
+        let restored = previous.map(|previous| previous.payload_versions.clone());
+        let versions = restored.clone().unwrap_or_else(|| choose_versions(&view.state, Some(&service), &spec, self.step.as_ref()));
+        complete_placement(&view.state, &mut spec, limited_author.is_some(), &versions);
         check_exposure(view, &spec, Some(&service), self.step.as_ref())?;
+        let takeover = limited_author.is_none().then(|| describe_takeover(view, &service.current, &spec)).flatten();
+        let warnings = takeover.into_iter().chain(describe_consequences(view, &spec, Some(&service.current.spec)).or(pin_warning));
         let may_roll_back = CanaryPolicy::of(&spec).count > 0
             || spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
         Ok(ResolvedUpdate {
             auth: self.choose_auth(view, &service, previous, &spec),
-            restored: previous.map(|previous| previous.payload_versions.clone()),
+            restored,
+            limited_author,
             only_scales: false,
             drops_previous: may_roll_back
                 && admission.is_some_and(|admission| admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)),
-            warning: describe_consequences(view, &spec, Some(&service.current.spec)).or(pin_warning).or_else(|| rollback?.warning),
+            warning: warnings.reduce(|first, second| format!("{first}\n{second}")).or_else(|| rollback?.warning),
             service,
             spec,
         })
@@ -223,7 +258,7 @@ impl StatefulSteps for UpdateService {
     }
 
     fn plan(&self, state: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
-        let ResolvedUpdate { service, spec, auth, restored, only_scales, drops_previous, warning } = update;
+        let ResolvedUpdate { service, spec, auth, restored, limited_author, only_scales, drops_previous, warning } = update;
         let warning = warning.or_else(|| autoscale::ignored_count_warning(self.spec.as_ref().filter(|_| self.step.is_none())?, &service));
         let previous = service.previous.as_ref().filter(|_| self.spec.is_none());
         let keeps_rotation = previous.is_some_and(|previous| restored.as_ref() != Some(&previous.payload_versions));
@@ -231,11 +266,12 @@ impl StatefulSteps for UpdateService {
         let mut changes = if !keeps_rotation && previous.is_some_and(|previous| *previous.spec == spec) {
             rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?
         } else {
-            let versions = restored.unwrap_or_else(|| choose_versions(state, Some(&service), &spec, self.step.as_ref()));
+            let versions = restored.unwrap_or_else(|| self.choose_admitted_versions(state, &service, &spec));
             update_service_with(&service, spec, versions, crate::now(), &mut rand::random::<[u8; 16]>)
         };
         set_registry_auth(&mut changes, auth);
-        let is_rollback = self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(_)));
+        set_limited_author(&mut changes, limited_author);
+        let is_rollback = self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(..)));
         for change in &mut changes {
             if let Change::Put { object: Object::Service(updated), .. } = change {
                 finish_update(Arc::make_mut(updated), is_rollback, drops_previous)?;
@@ -251,6 +287,23 @@ impl StatefulSteps for UpdateService {
 }
 
 impl UpdateService {
+    /// An admin's rollback restores a spec together with its author.
+    fn choose_author(&self, view: &View, service: &Service, restored: Option<&StoredSpec>, spec: &ServiceSpec) -> Option<String> {
+        view.principal.limited_author().or_else(|| match (&self.spec, &self.step) {
+            (None, _) => restored?.limited_author.clone(),
+            (_, Some(StackStep::Restore(_, author))) => author.clone(),
+            _ => attribute_update(view, &service.current, spec),
+        })
+    }
+
+    /// A version that the service may not follow must not keep a client from scaling it.
+    fn choose_admitted_versions(&self, state: &State, service: &Service, spec: &ServiceSpec) -> PayloadVersions {
+        let stored = &service.current;
+        let chosen = StoredSpec { payload_versions: choose_versions(state, Some(service), spec, self.step.as_ref()), ..stored.clone() };
+        let is_withheld = self.step.is_none() && check_user_data(state, &chosen).is_err() && is_same_spec(&stored.spec, spec);
+        if is_withheld { stored.payload_versions.clone() } else { chosen.payload_versions }
+    }
+
     /// Returns the spec to store if the request needs only the right to scale. The spec of an admin is always stored as sent.
     fn as_scaling(&self, view: &View, service: &Service) -> Option<ServiceSpec> {
         let keeps_auth = self.auth.is_none() && !self.uses_previous_auth;
@@ -301,8 +354,8 @@ pub(in crate::api) fn check_version(service: &Service, version: Option<Version>)
 pub(in crate::api) enum StackStep {
     /// The versions of the stack file. A pin overrides them.
     Deploy(PayloadVersions),
-    /// The versions of an earlier revision. A rotation overrides them.
-    Restore(PayloadVersions),
+    /// The versions of an earlier revision, which a rotation overrides, and its limited author.
+    Restore(PayloadVersions, Option<String>),
 }
 
 /// Admits a completed spec as a creation, or as an update of the service with its name. The caller checks the routes.
@@ -330,11 +383,19 @@ pub(in crate::api) fn validate_stack_service(view: &View, spec: &ServiceSpec) ->
     service_spec::validate(spec)
 }
 
+fn set_limited_author(changes: &mut [Change], author: Option<String>) {
+    for change in changes {
+        if let Change::Put { object: Object::Service(service), .. } = change {
+            Arc::make_mut(service).current.limited_author.clone_from(&author);
+        }
+    }
+}
+
 fn choose_versions(state: &State, existing: Option<&Service>, spec: &ServiceSpec, step: Option<&StackStep>) -> PayloadVersions {
     match step {
         None => choose_payload_versions(state, existing, spec, None),
         Some(StackStep::Deploy(versions)) => choose_payload_versions(state, existing, spec, Some(versions)),
-        Some(StackStep::Restore(versions)) => {
+        Some(StackStep::Restore(versions, _)) => {
             existing.map_or_else(|| versions.clone(), |service| rollback_versions(state, service, spec, versions))
         }
     }

@@ -39,7 +39,8 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
         let service = resolve::service(view, &request.target)?;
         check_version(service, version)?;
         let old = restored_spec(&view.state, service, number)?;
-        let mut plan = plan_stack_service(context, view, (*old.spec).clone(), None, StackStep::Restore(old.payload_versions))?;
+        let mut plan =
+            plan_stack_service(context, view, (*old.spec).clone(), None, StackStep::Restore(old.payload_versions, old.limited_author))?;
         // The current credentials are newer, but they are only meant for their own repository.
         if repository_of(&old.spec) != repository_of(&service.current.spec) {
             set_registry_auth(&mut plan.changes, old.registry_auth);

@@ -57,7 +57,10 @@ fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertRes
         is_late: &|| Instant::now() > deadline,
     };
     let (stack, diagnostics) = upload.convert();
-    let source = stack.as_ref().filter(|stack| !stack.has_inline_secret).map(|_| StackSource { text: request.text.clone() });
+    let source = stack
+        .as_ref()
+        .filter(|stack| !stack.has_inline_secret)
+        .map(|_| StackSource { text: request.text.clone(), ..StackSource::default() });
     ConvertResponse { source, stack: stack.map(|stack| stack.spec), diagnostics }
 }
 

@@ -23,7 +23,7 @@ use swarm_deploy::{
 use swarm_state::{DeploymentAuthor, Object, StackRevision};
 use swarm_types::{
     PayloadId, ServiceSpec,
-    deploy::{DeployRequest, DeployStarted, ObjectAction, ObjectChange, ObjectKind, StackPlan},
+    deploy::{DeployRequest, DeployStarted, ObjectAction, ObjectChange, ObjectKind, StackPlan, StackSource},
 };
 use tokio::sync::MutexGuard;
 
@@ -53,7 +53,11 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
             service.depends_on = dependencies.get(&service.spec.name).map(|list| list.to_vec()).unwrap_or_default();
         }
         revision.payload_versions.extend(run.versions);
-        revision.source.clone_from(&body.source);
+        revision.source = body.source.clone().map(|source| StackSource {
+            author: view.principal.name.to_string(),
+            is_trusted: view.principal.is_cluster_admin(),
+            ..source
+        });
         let order = deploy_order(services).map_err(|error| ApiError::invalid_stack(error.to_string()))?;
         let services = order.into_iter().map(|index| services[index].spec.name.clone()).collect();
         let options =

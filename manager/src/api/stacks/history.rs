@@ -30,7 +30,7 @@ pub(in crate::api) fn diff(_: &Context, request: &ApiRequest, view: &View) -> Ap
 }
 
 pub(in crate::api) fn source(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    json(StatusCode::OK, stack_source(view, &request.target).ok_or_else(|| not_found("file of stack", request))?)
+    json(StatusCode::OK, &stack_source(view, &request.target).ok_or_else(|| not_found("file of stack", request))?)
 }
 
 pub(in crate::api) fn parse_number(request: &ApiRequest, name: &str) -> ApiResult<Option<u64>> {

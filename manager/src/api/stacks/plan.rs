@@ -19,12 +19,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_access::{Admission, Denial, View, check_stack};
-use swarm_deploy::{deploy_order, describe_removal, describe_service, takes_over};
+use swarm_access::{Admission, Denial, View, check_new_payload_data, check_stack};
+use swarm_deploy::{as_added, deploy_order, describe_removal, describe_service, takes_over};
 use swarm_planner::{contested_sticky_data, make_payload_current, preview_placement};
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
-    Actor, ConfigId, Labels, PayloadSpec, RegistryAuth, STACK_LABEL, SecretId, ServiceId, ServiceSpec,
+    Actor, ConfigId, DRIVER_OVERLAY, Labels, NetworkCreate, Payload, PayloadId, PayloadSpec, RegistryAuth, STACK_LABEL, SecretId,
+    ServiceId, ServiceSpec,
     access::{StackCheck, format_violations},
     deploy::{DeployRequest, FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions, StackPlan, StackSpec, diff_fields},
     distribution::keep_stack_pin,
@@ -80,7 +81,8 @@ pub(in crate::api) fn dry_run<'a>(context: &'a Context, view: &View, stack: &str
     for network in &request.stack.networks {
         let result = run.prepared.put_network(network);
         if run.record(result).is_some() && view.state.network_named(&network.name).is_none() {
-            run.plan.changes.push(creation(ObjectKind::Network, &network.name));
+            let plain = NetworkCreate { driver: DRIVER_OVERLAY.to_owned(), ..NetworkCreate::default() };
+            run.plan.changes.push(creation(ObjectKind::Network, &network.name, diff_fields(&plain, network)));
         }
     }
     run.stage_payloads::<SecretId>(&view.state, ObjectKind::Secret, &request.stack.secrets);
@@ -114,7 +116,8 @@ impl DryRun<'_> {
             let result = self.prepared.put_payload::<K>(spec);
             let Some((id, version)) = self.record(result) else { continue };
             self.versions.insert(id.to_string(), version);
-            let mut change = creation(kind, &spec.name);
+            let without_data = PayloadSpec { data: Payload::default(), ..spec.clone() };
+            let mut change = creation(kind, &spec.name, diff_fields(&PayloadSpec::default(), &without_data));
             if let Some(old) = K::get(before, id) {
                 let [old_labels, labels] =
                     [&old.spec, spec].map(|spec| PayloadSpec { labels: spec.labels.clone(), ..PayloadSpec::default() });
@@ -153,6 +156,9 @@ impl DryRun<'_> {
             self.record(steps.iter().try_for_each(|step| check_second_writer(&view.state, step.spec, holder)));
         }
         self.describe_services(view, staging.view(), &staged, &pruned);
+        if self.refusal.is_none() {
+            self.record(check_new_data(staging.clone(), &self.versions, &pruned));
+        }
 
         // The quota counts the data that is current.
         for (id, version) in self.versions.clone() {
@@ -199,6 +205,15 @@ impl DryRun<'_> {
     }
 }
 
+/// Checks the services that will use the changed secrets and configs once the deployment has ended.
+fn check_new_data(mut staging: Staging<'_>, versions: &PayloadVersions, pruned: &BTreeSet<ServiceId>) -> ApiResult<()> {
+    let state = staging.state().clone();
+    pruned.iter().filter_map(|id| state.service(*id)).try_for_each(|service| staging.remove(&Object::Service(Arc::clone(service))))?;
+    let mut changed =
+        versions.iter().filter_map(|(id, number)| PayloadId::parse(id).ok().filter(|id| state.current_payload_version(*id) != *number));
+    Ok(changed.try_for_each(|id| check_new_payload_data(staging.view(), id))?)
+}
+
 /// Names the pruned services that stop first, the tasks that would not fit, and the data that stays behind.
 pub(super) fn placement_warnings(before: &State, after: &State, written: &[ServiceId], pruned: &BTreeSet<ServiceId>) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -228,8 +243,8 @@ fn check_second_writer(state: &State, spec: &ServiceSpec, holder: &Service) -> A
     })
 }
 
-fn creation(kind: ObjectKind, name: &str) -> ObjectChange {
-    ObjectChange { kind, name: name.to_owned(), action: ObjectAction::Create, ..ObjectChange::default() }
+fn creation(kind: ObjectKind, name: &str, fields: Vec<FieldChange>) -> ObjectChange {
+    ObjectChange { kind, name: name.to_owned(), action: ObjectAction::Create, fields: as_added(fields), ..ObjectChange::default() }
 }
 
 /// Returns the order of the services. The rules for a deployer precede all staging, so that no error reveals an object of another stack.

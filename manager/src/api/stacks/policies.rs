@@ -12,8 +12,8 @@ use crate::api::{
 };
 use http::StatusCode;
 use std::sync::Arc;
-use swarm_access::{PolicyError, View, check_stack, describe_update, stack_host_access, update_policy};
-use swarm_state::{Change, Guard, Object, Table};
+use swarm_access::{PolicyError, View, check_stack, describe_update, stack_host_access, update_policy, user_data::check_user_data};
+use swarm_state::{Change, Guard, Object, State, Table};
 use swarm_summary::stacks::{describe_stack, find_stack, group_services};
 use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate};
 
@@ -43,16 +43,26 @@ pub(crate) fn host_access(_: &Context, request: &ApiRequest, view: &View) -> Api
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let update: StackPolicyUpdate = request.json()?;
-    let plan_write = |View { state, .. }: &View| {
+    let plan_write = |view @ View { state, .. }: &View| {
         let mut policy = stack_policy::stored_or_new(state, &request.target);
-        let warnings = update_policy(state, Arc::make_mut(&mut policy), &update)?;
+        let mut warnings = update_policy(state, Arc::make_mut(&mut policy), &update)?;
         let adds_bind = update.grant.values(GrantKind::Bind).next().is_some();
         let guards = Vec::from_iter(adds_bind.then(|| Guard::Unchanged(Table::StackPolicies, state.changed(Table::StackPolicies))));
         let changes = vec![Change::update(Object::StackPolicy(policy))];
+        warnings.extend(describe_held_services(&stack_policy::state_after(view, &changes), &request.target));
         Ok(WritePlan { guards, detail: describe_update(&update), ..WritePlan::new(changes, warnings) })
     };
     let warnings = commit(context, request, plan_write).await?;
     json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
+}
+
+/// Names the services whose user data exceeds the changed policy.
+fn describe_held_services(after: &State, stack: &str) -> Option<String> {
+    let specs = after.stack_objects(stack).filter_map(|object| Some(object.as_service()?.current.clone()));
+    let mut names = Vec::from_iter(specs.filter(|stored| check_user_data(after, stored).is_err()).map(|stored| stored.spec.name.clone()));
+    names.sort();
+    let effect = "they keep their tasks, and get no further replica and no run until they are deployed within it";
+    (!names.is_empty()).then(|| format!("these services exceed the policy: {}; {effect}", names.join(", ")))
 }
 
 pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult {

@@ -23,7 +23,7 @@ impl StackWriter for Staging<'_> {
         let steps = services.iter().map(|service| ServiceStep {
             spec: &service.spec,
             auth: service.registry_auth.clone(),
-            restored: deployed.is_none().then_some(&service.payload_versions),
+            restored: deployed.is_none().then_some(service),
         });
         Staging::put_services(self, &steps.collect::<Vec<_>>(), deployed.unwrap_or(&PayloadVersions::new())).map(drop)
     }

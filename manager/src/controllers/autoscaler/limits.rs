@@ -1,13 +1,12 @@
-//! Reduces an increase to what the stack's quota and the nodes allow. A task that fits nowhere would fail the next deployment.
+//! Reduces an increase to what the stack's policy and the nodes allow. A task that fits nowhere would fail the next deployment.
 
 use crate::api::enforce_stack_policy;
 use std::sync::Arc;
-use swarm_access::{Denial, Principal, View};
+use swarm_access::{Denial, View};
 use swarm_planner::{preview_placement, scaled_service};
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
     Actor,
-    access::UserRole,
     autoscale::{Obstacle, ScalingDecision},
 };
 
@@ -16,12 +15,7 @@ pub(super) type Limit = (Obstacle, String);
 
 /// Returns no batch if the count cannot change at all.
 pub(super) fn plan_scaling(state: State, service: &Service, decision: &ScalingDecision) -> (Option<Batch>, Option<Limit>) {
-    let mut principal = Principal::local();
-    // A deployer may have written the label, so the built-in quota applies too.
-    if state.access().restriction(&service.current.spec.labels).is_some() {
-        principal.rights.role = UserRole::Deployer;
-    }
-    let view = View { state, principal };
+    let view = View::of_controller(state, &service.current.spec.labels);
     let plan_count = |to| {
         let shortfall = if to < decision.to { format!("; {} replicas do not fit", decision.to) } else { String::new() };
         let scaled = scaled_service(service, ScalingDecision { to, reason: format!("{}{shortfall}", decision.reason), ..*decision });

@@ -11,10 +11,11 @@ use crate::{
         service_pass::ServicePass,
     },
     predicates::{is_created_by_update, is_desired},
+    rotations::rollback_versions,
     slots::SlotKey,
     status_text::is_canary_rollback,
 };
-use swarm_state::{Rollout, Service, Task};
+use swarm_state::{Rollout, Service, StoredSpec, Task};
 use swarm_types::{FailureAction, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus, Version};
 
 /// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if too many have failed.
@@ -69,19 +70,22 @@ fn record_failure(pass: &mut ServicePass<'_, '_>, service: &Service, task: TaskI
 /// service.
 pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, settings: UpdateSettings) {
     let now = pass.planning.now;
+    let admission = pass.planning.admission;
     let state = pass.planning.state;
     pass.edit_service(|service| {
         service.rollout = None;
         let rolling_back = is_rolling_back(service);
         let should_roll_back = settings.failure_action == FailureAction::Rollback && !rolling_back;
         // A rollback to a spec that cannot start would stop the running tasks permanently.
-        let missing = service
-            .previous
-            .as_ref()
-            .filter(|_| should_roll_back)
-            .map(|previous| missing_dependencies(state, &previous.spec))
-            .unwrap_or_default();
-        let previous = if should_roll_back && missing.is_empty() { service.previous.take() } else { None };
+        let obstacle = service.previous.as_ref().filter(|_| should_roll_back).and_then(|previous| {
+            let payload_versions = rollback_versions(state, state.service(service.id)?, &previous.spec, &previous.payload_versions);
+            let restored = StoredSpec { payload_versions, ..previous.clone() };
+            match missing_dependencies(state, &previous.spec).as_slice() {
+                [] => admission.check(state, &restored).err().map(|refusal| format!("it cannot be rolled back: {refusal}")),
+                missing => Some(format!("it cannot be rolled back without {}", missing.join(", "))),
+            }
+        });
+        let previous = service.previous.take_if(|_| should_roll_back && obstacle.is_none());
         match previous {
             Some(previous) => {
                 service.endpoint = endpoint_after(&service.endpoint, &previous.spec);
@@ -91,11 +95,10 @@ pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, s
                 set_status(service, UpdateState::RollbackStarted, format!("update rolled back {reason}"), now);
             }
             None if rolling_back => set_status(service, UpdateState::RollbackPaused, format!("rollback paused {reason}"), now),
-            None if !missing.is_empty() => {
-                let message = format!("update paused {reason}; it cannot be rolled back without {}", missing.join(", "));
-                set_status(service, UpdateState::Paused, message, now);
+            None => {
+                let obstacle = obstacle.map(|text| format!("; {text}")).unwrap_or_default();
+                set_status(service, UpdateState::Paused, format!("update paused {reason}{obstacle}"), now);
             }
-            None => set_status(service, UpdateState::Paused, format!("update paused {reason}"), now),
         }
     });
     let service = pass.service();

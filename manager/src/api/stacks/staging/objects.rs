@@ -12,9 +12,10 @@ use crate::api::{
     },
     status::ApiResult,
 };
+use swarm_access::user_data::attribute_payload_version;
 use swarm_planner::{remove_network, remove_service, stage_payload};
 use swarm_state::Object;
-use swarm_types::{DRIVER_OVERLAY, Network, NetworkCreate, OPTION_ENCRYPTED, Payload, PayloadSpec};
+use swarm_types::{DRIVER_OVERLAY, Network, NetworkCreate, OPTION_ENCRYPTED, Payload, PayloadSpec, PayloadVersionId};
 
 impl Staging<'_> {
     /// An existing network cannot change, so other settings cause only a warning.
@@ -50,7 +51,7 @@ impl Staging<'_> {
             let object = CreatePayload::<K>::new(spec.clone()).into_object()?;
             return Ok((self.add_plan(plan_write(&object, self.context, &self.view, "")?)?, 1));
         };
-        let admit = |spec| plan_write(&UpdatePayload::<K>::new(spec, stored.version), self.context, &self.view, &stored.id.to_string());
+        let admit = |spec| plan_write(&UpdatePayload::<K>::staged(spec, stored.version), self.context, &self.view, &stored.id.to_string());
         admit(spec.clone())?;
         // The labels apply at once, so they must also suit the data that is still current.
         if spec.labels != stored.spec.labels {
@@ -60,7 +61,11 @@ impl Staging<'_> {
             self.warnings.push(format!("Ignoring the changed template driver of {} {}: give it a new name", K::NOUN, spec.name));
         }
         let data = if spec.data.is_empty() { &stored.spec.data } else { &spec.data };
-        let (version, changes) = stage_payload(self.state(), stored.id.into(), data);
+        let (version, mut changes) = stage_payload(self.state(), stored.id.into(), data);
+        if !spec.data.is_empty() {
+            let id = PayloadVersionId { payload: stored.id.into(), number: version };
+            attribute_payload_version(self.state(), self.view.principal.limited_author(), id, &mut changes);
+        }
         self.add(Vec::new(), changes)?;
         Ok((stored.id, version))
     }

@@ -19,7 +19,7 @@ use crate::api::{
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::View;
 use swarm_planner::{canonical_spec, update_service};
-use swarm_state::{Change, Object, Service, StoredSpec};
+use swarm_state::{Change, Object, RevisionService, Service, StoredSpec};
 use swarm_types::{
     ConfigId, ContainerSpec, RegistryAuth, SecretId, ServiceId, ServiceSpec,
     deploy::PayloadVersions,
@@ -31,8 +31,8 @@ pub(in crate::api) struct ServiceStep<'a> {
     pub(in crate::api) spec: &'a ServiceSpec,
     /// `None` keeps the stored credentials.
     pub(in crate::api) auth: Option<Arc<RegistryAuth>>,
-    /// The versions of secrets and configs to which a rollback returns. It starts no canary.
-    pub(in crate::api) restored: Option<&'a PayloadVersions>,
+    /// The revision to which a rollback returns. It starts no canary.
+    pub(in crate::api) restored: Option<&'a RevisionService>,
 }
 
 impl Staging<'_> {
@@ -95,7 +95,10 @@ impl Staging<'_> {
         let stored = self.state().service_named(&step.spec.name).cloned();
         self.check_owner(&step.spec.labels, stored.as_ref().map(|stored| &stored.current.spec.labels))?;
         let spec = complete(&self.view, step.spec, stored.as_deref())?;
-        let kind = step.restored.cloned().map_or_else(|| StackStep::Deploy(versions.clone()), StackStep::Restore);
+        let kind = match step.restored {
+            Some(old) => StackStep::Restore(old.payload_versions.clone(), old.limited_author.clone()),
+            None => StackStep::Deploy(versions.clone()),
+        };
         let mut released = BTreeSet::new();
         let plan = loop {
             match plan_stack_service(self.context, &self.view, spec.clone(), step.auth.clone(), kind.clone()) {

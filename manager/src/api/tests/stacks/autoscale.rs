@@ -155,3 +155,14 @@ async fn the_quota_covers_the_count_that_an_automatic_rollback_keeps() {
     allowed(deployer.update("shop_web", "", |_| small).await);
     assert_eq!(apply_load(&world, 20).await, "4 quota");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revoked_grant_stops_the_growth() {
+    let (world, deployer) = shop_with_proxy().await;
+    grant(&world, "--capability NET_ADMIN").await;
+    let spec = with_container(autoscaled(), "CapabilityAdd", json!(["NET_ADMIN"]));
+    allowed(deployer.post("/swarm/stacks/shop/deploy", &json!({"Stack": {"Services": [{"Spec": spec}]}})).await);
+    settle(&world).await;
+    set_policy(&world, json!({"Revoke": grants("--capability NET_ADMIN")})).await;
+    assert_eq!(apply_load(&world, 4).await, "2 quota");
+}

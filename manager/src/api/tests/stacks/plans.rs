@@ -108,6 +108,7 @@ secrets: {key: {content: value N}}";
         "  Env - > A=2",
         "create service shop_only2: starts 1 task",
         "  Image - > web:latest",
+        r#"  TaskTemplate.Networks - > {"Aliases":["only2"],"Target":"shop_default"}"#,
         "update service shop_reloaded: reloads the files of its tasks in place, because secret shop_key changes",
         "  SecretVersions.shop_key 1 > 2",
         "update service shop_scaled: adds 1 task and replaces no task",

@@ -1,0 +1,129 @@
+//! Keeps *user data* within the grants, whichever client or controller uses it later. User data is a spec, or a version of a secret or
+//! config, from a client that is no admin of the cluster. `authors.rs` marks it.
+//!
+//! Invariant: a change that [extends the use](extends_use) of user data passes [`check_user_data`] with the policy of that moment. A
+//! restart and a smaller count extend nothing, so a revoked grant causes no outage.
+
+mod authors;
+
+pub use authors::{attribute_payload_version, attribute_update, complete_placement, describe_takeover};
+
+use crate::{Admission, Denial, Principal, View, check_quota, check_sidecar_group};
+use std::sync::Arc;
+use swarm_planner::{SpecAdmission, due_payload_versions, is_same_spec, job_size, update_service_with};
+use swarm_state::{Change, Service, State, StoredSpec};
+use swarm_types::{
+    PayloadVersionId, ServiceSpec, Timestamp,
+    access::{Grants, stack_of},
+    deploy::PayloadVersions,
+};
+
+/// Lets the planner ask before a rollback, a promotion or a run.
+pub const USER_DATA_ADMISSION: SpecAdmission = SpecAdmission(|state, stored| check_user_data(state, stored).map_err(|denial| denial.0));
+
+/// Checks that a deployer could deploy the spec now, if it is user data or has some.
+pub fn check_user_data(state: &State, stored: &StoredSpec) -> Result<(), Denial> {
+    let spec = &*stored.spec;
+    let payload = user_payloads(state, spec, &stored.payload_versions).next();
+    let of_spec = stored.limited_author.as_deref().filter(|_| state.access().restriction(&spec.labels).is_some());
+    let Some(author) = of_spec.or(payload.map(|(_, author)| author)) else { return Ok(()) };
+    let Some(excess) = describe_excess(state, author, spec) else { return Ok(()) };
+    let (data, remedy) = match payload.filter(|_| of_spec.is_none()).and_then(|(id, _)| Some((id, &state.payload(id.payload)?.name))) {
+        Some((id, name)) => {
+            let kind = if state.secret(id.payload.into()).is_some() { "secret" } else { "config" };
+            let remedy = format!("an admin of the cluster can supply the data with `swarm {kind} update {name} FILE`");
+            (format!("version {} of {kind} {name}", id.number), remedy)
+        }
+        None => ("its spec".to_owned(), "a new deployment can replace the spec".to_owned()),
+    };
+    Err(Denial(format!("service {} must stay within the grants, because {author} wrote {data}: {excess}; {remedy}", spec.name)))
+}
+
+/// Checks a written service. `state` has the networks, secrets and configs of the same batch.
+pub fn check_service_change(state: &State, old: Option<&Service>, new: &Service) -> Result<(), Denial> {
+    if !has_user_data(state, &new.current) || old.is_some_and(|old| !extends_use(state, old, new)) {
+        return Ok(());
+    }
+    check_user_data(state, &new.current)
+}
+
+/// Says why the service does not grow, or does not follow a new version.
+pub fn check_stored_service(state: &State, service: &Service) -> Result<(), Denial> {
+    check_user_data(state, &service.current)?;
+    let Some(updated) = due_payload_versions(state, service).map(|versions| with_versions(service, versions)) else { return Ok(()) };
+    check_user_data(state, &updated.current)?;
+    if has_user_data(state, &updated.current) { check_canary_quota(state, updated) } else { Ok(()) }
+}
+
+#[must_use]
+pub fn has_user_data(state: &State, stored: &StoredSpec) -> bool {
+    stored.limited_author.is_some() || user_payloads(state, &stored.spec, &stored.payload_versions).next().is_some()
+}
+
+/// Returns the service as it would be after following these versions.
+pub(crate) fn with_versions(service: &Service, versions: PayloadVersions) -> Arc<Service> {
+    let changes = update_service_with(service, ServiceSpec::clone(&service.current.spec), versions, Timestamp::default(), &mut || [0; 16]);
+    let written = changes.iter().find_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
+    Arc::clone(written.expect("an update writes its service"))
+}
+
+/// A new version takes from the quota only by the canary that it starts.
+pub(crate) fn check_canary_quota(state: &State, updated: Arc<Service>) -> Result<(), Denial> {
+    let Some(policy) = updated.canary.and(stack_of(&updated.current.spec.labels)).and_then(|stack| state.access().policy(stack)) else {
+        return Ok(());
+    };
+    let view = View::of_controller(state.clone(), &updated.current.spec.labels);
+    let name = updated.current.spec.name.clone();
+    let result = check_quota(&view, state, policy, &[&swarm_state::Object::Service(updated)]);
+    result.map(drop).map_err(|denial| Denial(format!("the new version needs a canary of service {name}: {denial}")))
+}
+
+/// Says in one line what keeps a deployer of its stack from deploying a stored spec.
+pub(crate) fn describe_excess(state: &State, author: &str, spec: &ServiceSpec) -> Option<String> {
+    let Some(stack) = stack_of(&spec.labels) else { return Some("it belongs to no stack".to_owned()) };
+    let view = View { state: state.clone(), principal: Principal::deployer(author, stack) };
+    let violations = Admission::of_stack(&view, stack).list_stored(spec);
+    let Some(first) = violations.first() else { return check_sidecar_group(&view, spec, None).err().map(|denial| denial.0) };
+    let more = if violations.len() > 1 { format!(" (and {} more)", violations.len() - 1) } else { String::new() };
+    let grants = Grants(violations.iter().filter_map(|violation| violation.grant.clone()).collect());
+    let advice = if grants.0.is_empty() { String::new() } else { format!("; an admin adds the grants with `{}`", grants.command(stack)) };
+    Some(format!("{}{more}{advice}", first.message))
+}
+
+/// Returns each version with its author. `stack reset` ends the restriction of a stack, and with it the marks of its data.
+fn user_payloads<'a>(
+    state: &'a State,
+    spec: &'a ServiceSpec,
+    versions: &'a PayloadVersions,
+) -> impl Iterator<Item = (PayloadVersionId, &'a str)> {
+    spec.task_template.payloads(versions).filter_map(|id| {
+        let author = state.payload_version(id)?.limited_author.as_deref()?;
+        state.access().restriction(&state.payload(id.payload)?.labels).map(|_| (id, author))
+    })
+}
+
+/// Whether the change runs other user data, more tasks or a job, or promotes a canary. An admin's rotation of a secret does none of these.
+fn extends_use(state: &State, old: &Service, new: &Service) -> bool {
+    let spec = &*new.current.spec;
+    let count = |spec: &ServiceSpec| match &spec.mode.replicated_job {
+        Some(job) => job_size(job).1,
+        None => spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1),
+    };
+    let last_run = |service: &Service| (service.job.map(|job| job.job_iteration), service.schedule.as_ref().map(|it| it.last_number));
+    let running = old.stable().filter(|_| new.canary.is_none()).unwrap_or(&old.current);
+    let is_running = |id: PayloadVersionId| PayloadVersionId::selected(id.payload, &running.payload_versions) == id;
+    count(spec) > count(&old.current.spec)
+        || count(spec) > 0 && last_run(new) != last_run(old)
+        || !user_payloads(state, spec, &new.current.payload_versions).all(|(id, _)| is_running(id))
+        || !is_part_of(spec, &running.spec)
+}
+
+/// Ignores the count, a forced restart, and the ports that the service gives up.
+fn is_part_of(new: &ServiceSpec, old: &ServiceSpec) -> bool {
+    let mut old = ServiceSpec { mode: new.mode.clone(), ..old.clone() };
+    old.task_template.force_update = new.task_template.force_update;
+    if let Some((old, new)) = old.endpoint_spec.as_mut().zip(new.endpoint_spec.as_ref()) {
+        old.ports.retain(|port| new.ports.contains(port));
+    }
+    is_same_spec(&old, new)
+}
