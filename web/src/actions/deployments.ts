@@ -18,6 +18,7 @@ export async function deployStack(draft: Draft): Promise<Action> {
   if (!Stack) throw new Error(Diagnostics.find(({ IsError }) => IsError)?.Message);
   const specs = Stack.Services.map(({ Spec }) => Spec as unknown as ServiceSpec);
   const warnings = [...Diagnostics.map(({ Message }) => Message), ...(await pinImages(name, specs))];
+  if (draft.foreignAuthor) warnings.unshift(`The text comes from ${draft.foreignAuthor}, and you deploy it with your own rights.`);
   const body = { Stack, Prune: prunes, Rollback: rollsBackStack ? "stack" : "service", Source } as const;
   const plan = await call("post", "/swarm/stacks/{id}/plan", { id: name, body });
   return {

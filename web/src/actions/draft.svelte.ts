@@ -15,6 +15,15 @@ export class Draft {
   rollsBackStack = $state(false);
   /** The text as it was loaded or deployed. */
   savedText = "";
+  /** The stored text, if a deployer other than this user may have chosen it. The editor opens it only on request. */
+  offer = $state<{ text: string; author: string }>();
+  /** The author of the offer that the user has opened. */
+  foreignAuthor = $state("");
+
+  openOffer() {
+    this.text = this.savedText = this.offer!.text;
+    this.foreignAuthor = this.offer!.author;
+  }
 
   /** Asks the manager for the objects of the stack. */
   async convert(): Promise<ConvertResponse> {
@@ -28,6 +37,8 @@ export class Draft {
 
   markDeployed() {
     this.savedText = this.text;
+    this.offer = undefined;
+    this.foreignAuthor = "";
     // A file that stayed attached would undo a later update of its secret.
     this.files = [];
     if (drafts[""] === this) delete drafts[""];
@@ -46,7 +57,10 @@ export async function openDraft(stack: string): Promise<Draft> {
     if (!hasStatus(error, 404)) throw error;
   });
   // The editor ends every line with a line feed.
-  draft.text = draft.savedText = source?.Text.replace(/\r\n?/g, "\n") ?? "";
+  const text = source?.Text.replace(/\r\n?/g, "\n") ?? "";
+  draft.offer = source && !source.IsTrusted ? { text, author: source.Author || "an unknown client" } : undefined;
+  draft.foreignAuthor = "";
+  draft.text = draft.savedText = draft.offer ? "" : text;
   return draft;
 }
 

@@ -11,7 +11,23 @@ export default async function ({ logIn }) {
   await swarm("stack grant blog --managers --image swarm-test/web");
   const [task] = await runningTasks("bank_vault", 1);
   await checkViewer(await logIn({ user: "vera" }), task);
-  await checkDeployer(await logIn({ user: "dora" }));
+  const deployer = await logIn({ user: "dora" });
+  await checkDeployer(deployer);
+  await checkStoredText(deployer, await logIn());
+}
+
+async function checkStoredText(deployer, admin) {
+  await visit(deployer, "stacks/blog");
+  // The search is still open.
+  await deployer.reload();
+  await follow(deployer, "Edit");
+  await deployer.getByRole("textbox", { name: "Stack file" }).fill("services: {idle: {image: 'swarm-test/web:1', deploy: {replicas: 0}}}");
+  await confirm(await openDialog(deployer, "Show the plan"), "Deploy");
+  await visit(admin, "stacks/blog");
+  await follow(admin, "Edit");
+  await see(admin, "The stored text comes from dora.");
+  await press(admin, "Review the stored text");
+  await see(await openDialog(admin, "Show the plan"), "The text comes from dora");
 }
 
 async function checkViewer(page, task) {

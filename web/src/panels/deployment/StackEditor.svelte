@@ -72,7 +72,16 @@
       <button class="button" onclick={() => chooseFiles(false, async (file) => (draft.text = await file.text()))}>Open</button>
       <button class="button" disabled={!isFilled} onclick={() => download(`${draft.name}.yml`, [draft.text])}>Download</button>
     </header>
-    {#if !isNew && !draft.text}<p class="padded muted">The managers have no file of this stack. Open or paste it.</p>{/if}
+    {#if draft.offer && (!draft.text || draft.foreignAuthor)}
+      <div class="padded field">
+        <p class="notice warn">
+          The stored text comes from {draft.offer.author}. It may differ from what runs, and you would deploy it with your own rights.
+        </p>
+        {#if !draft.text}<button class="button" onclick={() => draft.openOffer()}>Review the stored text</button>{/if}
+      </div>
+    {:else if !isNew && !draft.text}
+      <p class="padded muted">The managers have no file of this stack. Open or paste it.</p>
+    {/if}
     <YamlEditor bind:this={editor} bind:text={draft.text} {diagnostics} example={EXAMPLE} />
     <small class="padded">Tab indents. Escape and then Tab leaves the editor.</small>
   </section>
