@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 use swarm_pki::Peer;
+use swarm_protocol::{Subject, headers};
 
 /// The number of services whose `value` label serves as a register for the linearizability check.
 pub(crate) const KEYS: usize = 2;
@@ -65,7 +66,9 @@ impl Client {
     async fn list(&self, connector: &Connector, to: &str) {
         let expected = self.oracle.known();
         if let Some((200, Value::Array(configs))) = call(connector, to, "GET", "/configs", None).await {
-            let names: BTreeSet<String> = configs.iter().filter_map(|c| c["Spec"]["Name"].as_str()).map(str::to_owned).collect();
+            // The configs of a stack may be removed.
+            let own = configs.iter().filter(|config| config["Spec"]["Labels"][swarm_types::STACK_LABEL].is_null());
+            let names: BTreeSet<String> = own.filter_map(|c| c["Spec"]["Name"].as_str()).map(str::to_owned).collect();
             self.oracle.record_list(&expected, &names, &format!("client {} at {to}", self.number));
         }
     }
@@ -169,9 +172,21 @@ pub(crate) fn value_of(service: &swarm_state::Service) -> Option<&str> {
 
 /// Sends an Engine API request to a manager. Returns `None` if no response arrives.
 pub(crate) async fn call(connector: &Connector, to: &str, method: &str, path: &str, body: Option<Value>) -> Option<(u16, Value)> {
+    call_as(connector, None, to, method, path, body).await
+}
+
+/// Like [`call`], for a client that a listener has authenticated.
+pub(crate) async fn call_as(
+    connector: &Connector,
+    subject: Option<Subject>,
+    to: &str,
+    method: &str,
+    path: &str,
+    body: Option<Value>,
+) -> Option<(u16, Value)> {
+    let head = subject.into_iter().fold(Request::builder(), |head, subject| head.header(headers::SUBJECT, subject.to_header()));
     let bytes = body.map_or_else(Vec::new, |b| b.to_string().into_bytes());
-    let request =
-        Request::builder().method(method).uri(path).header("content-type", "application/json").body(Body::from(bytes)).expect("a request");
+    let request = head.method(method).uri(path).header("content-type", "application/json").body(Body::from(bytes)).expect("a request");
     let response = connector.send_one(to, request).await.ok()?;
     let status = response.status().as_u16();
     let bytes = axum::body::to_bytes(response.into_body(), usize::MAX).await.ok()?;

@@ -2,6 +2,7 @@
 
 mod autoscale;
 mod convergence;
+mod deployer;
 mod deployments;
 mod devices;
 mod distance;
@@ -385,6 +386,7 @@ impl World {
                 let state = states.borrow().clone();
                 checks::check(&self.newest, &state)?;
                 trouble::check_change(self, &state)?;
+                deployer::check_user_data(&self.newest, &state)?;
                 self.newest = state;
             }
         }
