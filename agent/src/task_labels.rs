@@ -20,8 +20,7 @@ pub(crate) const LABEL_IMAGE: &str = "com.docker.swarm.image";
 /// The stack of the task's service, for the log that outlives the container. The operator's `com.docker.stack.namespace` proves nothing.
 pub(crate) const LABEL_STACK: &str = "com.docker.swarm.stack";
 
-/// Names the restricted stack that has created a volume.
-pub(crate) const LABEL_VOLUME_OWNER: &str = "com.docker.swarm.volume.owner";
+pub(crate) use swarm_protocol::restriction::LABEL_VOLUME_OWNER;
 
 /// Formats the value of [`LABEL_CREATOR`]. The driver name depends only on the path of the state directory, so it survives its deletion.
 /// The container's name excludes the containers that inherit the label from a committed image.

@@ -1,6 +1,7 @@
 //! Parses the values of grants. A policy stores them in a normal form, so most checks compare them literally.
 
 use std::{fmt, net::IpAddr, ops::RangeInclusive, path::Path};
+use swarm_protocol::restriction::SYSTEM_DIRS;
 use swarm_routing::{defined_name, parse_address, parse_host};
 use swarm_types::{
     PortProtocol,
@@ -10,9 +11,8 @@ use swarm_types::{
 };
 
 const VALUE_BYTES_MAX: usize = 512;
-/// The paths that hold sockets, devices, keys or programs of the host.
-const SYSTEM_PATHS: &str = "/bin /boot /dev /etc /lib /lib64 /proc /root /run /sbin /sys /usr /var/run /var/spool /var/lib/containerd \
-    /var/lib/docker /var/lib/swarm";
+/// The paths beside [`SYSTEM_DIRS`] that hold sockets, devices, keys or programs of the host.
+const PRIVATE_DIRS: [&str; 6] = ["/proc", "/root", "/var/spool", "/var/lib/containerd", "/var/lib/docker", "/var/lib/swarm"];
 const HARMLESS_BINDS: [&str; 3] = ["/etc/localtime:ro", "/etc/timezone:ro", "/etc/ssl/certs:ro"];
 const ROOT_CAPABILITIES: &str =
     "ALL BPF DAC_READ_SEARCH MAC_ADMIN MAC_OVERRIDE PERFMON SYS_ADMIN SYS_BOOT SYS_MODULE SYS_PTRACE SYS_RAWIO SYS_TIME";
@@ -111,7 +111,7 @@ pub(crate) fn equals_root(Grant { kind, value }: &Grant) -> bool {
         GrantKind::Bind if !HARMLESS_BINDS.contains(&value.as_str()) => {
             let path = Path::new(value.trim_end_matches(":ro"));
             value.contains("docker.sock")
-                || SYSTEM_PATHS.split(' ').any(|system| path.starts_with(system) || Path::new(system).starts_with(path))
+                || SYSTEM_DIRS.iter().chain(&PRIVATE_DIRS).any(|system| path.starts_with(system) || Path::new(system).starts_with(path))
         }
         GrantKind::Capability => ROOT_CAPABILITIES.split(' ').any(|name| name == value),
         GrantKind::Field => Field::ALL.iter().any(|field| field.equals_root && field.name == value),

@@ -3,7 +3,7 @@
 use crate::images::ImageName;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::{collections::BTreeSet, net::IpAddr, path::Path, sync::Arc};
 use swarm_types::{
     NetworkId, NodeId, PortProtocol,
     access::{Grant, GrantKind, Grants},
@@ -11,6 +11,10 @@ use swarm_types::{
 
 /// The templates in the spec of a task expand to this size together, and so do those in its secrets and configs.
 pub const EXPANDED_BYTES_MAX: usize = 4 << 20;
+/// Names the restricted stack that has created a volume.
+pub const LABEL_VOLUME_OWNER: &str = "com.docker.swarm.volume.owner";
+/// The directories of the operating system. A writable grant in one of them equals root.
+pub const SYSTEM_DIRS: [&str; 11] = ["/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/run", "/sbin", "/sys", "/usr", "/var/run"];
 
 /// The part of a stack's policy that concerns one task. The manager sends the task again when it changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +54,12 @@ pub fn may_use_image_copy(stack: &str, grants: &Grants, image: &ImageName) -> bo
     let is_own =
         !image.has_registry() && repository.strip_prefix(stack).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '_']));
     is_own || grants.values(GrantKind::Image).filter_map(ImageName::parse).any(|granted| granted.repository() == repository)
+}
+
+/// Whether the source of a bind may pass a symbolic link at this path, as `/etc/localtime` does.
+#[must_use]
+pub fn is_system_path(path: &Path) -> bool {
+    SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir))
 }
 
 /// Whether the name starts with `STACK_`.

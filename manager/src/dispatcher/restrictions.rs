@@ -1,7 +1,7 @@
 //! Derives from the policy of a restricted stack what the nodes enforce for its tasks. Does no I/O.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
-use swarm_protocol::restriction::{Restriction, is_guest_name, is_node_grant};
+use swarm_protocol::restriction::{Restriction, is_guest_name, is_node_grant, is_system_path};
 use swarm_state::{Object, State, Task};
 use swarm_types::{
     Labels, MountType, NetworkId,
@@ -27,13 +27,16 @@ pub(super) fn restricted_stack(object: Option<&Object>) -> Option<&str> {
     }
 }
 
-/// Only the node expands a template, so any path may contain such a source.
+/// Only the node expands a template, so any path may contain such a source. A link may lead from one system path to any other.
 fn writable_binds(state: &State, task: &Task) -> BTreeSet<String> {
     let container = state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref());
     let mut paths = BTreeSet::new();
     for bind in container.iter().flat_map(|container| &container.mounts).filter(|mount| mount.kind == MountType::Bind) {
         let granted = state.access().policies().filter(|policy| policy.restricted).flat_map(|policy| policy.grants.values(GrantKind::Bind));
-        let may_contain = |path: &&str| bind.source.contains("{{") || Path::new(&bind.source).starts_with(path);
+        let source = Path::new(&bind.source);
+        let may_contain = |path: &&str| {
+            bind.source.contains("{{") || source.starts_with(path) || (is_system_path(source) && is_system_path(Path::new(path)))
+        };
         paths.extend(granted.filter(|path| !path.ends_with(":ro")).filter(may_contain).map(str::to_owned));
     }
     paths

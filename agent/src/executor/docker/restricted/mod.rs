@@ -2,6 +2,7 @@
 //!
 //! Invariant: the assignment says which stack a task belongs to. The labels of containers and images never do.
 
+mod binds;
 mod grant_hint;
 mod image_settings;
 pub(super) mod images;

@@ -1,17 +1,14 @@
-//! Checks that the source of a bind is the path that it names, and that a volume belongs to the stack that mounts it.
+//! Checks that the source of a bind is one that no restricted task controls, and that a volume belongs to the stack that mounts it.
 
-use super::grant_hint::grant_hint;
+use super::{binds::check_bind, grant_hint::grant_hint};
 use crate::{
     blocking::run_blocking,
     executor::{ContainerConfig, ExecutorError, docker::client::EngineClient},
     task_labels::LABEL_VOLUME_OWNER,
 };
 use bollard::models::{Volume, VolumeCreateRequest};
-use std::{
-    io::ErrorKind,
-    path::{Component, Path},
-};
-use swarm_protocol::restriction::{Restriction, has_stack_prefix};
+use std::path::Path;
+use swarm_protocol::restriction::{Restriction, has_stack_prefix, is_system_path};
 use swarm_types::{
     Labels, Mount, MountType,
     access::{GrantKind, stack_of},
@@ -24,35 +21,13 @@ pub(super) async fn ensure_mounts(client: &EngineClient, config: &ContainerConfi
     for mount in &config.spec.mounts {
         if let Some(restriction) = config.restriction.clone().filter(|_| mount.kind == MountType::Bind) {
             let source = mount.source.clone();
-            let checked = run_blocking(move || check_bind(Path::new(&source), &restriction)).await;
+            let checked = run_blocking(move || check_bind(Path::new(&source), &restriction, is_system_path)).await;
             checked.map_err(|reason| ExecutorError::Rejected(format!("invalid bind mount source {}: {reason}", mount.source)))?;
         }
         if let Some(claim) = VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref()) {
             let engine = client.engine().await?;
             let volume = engine.docker().create_volume(claim.request.clone()).await;
             claim.check(&volume.map_err(|error| client.classify_error(&engine, error))?).map_err(ExecutorError::Rejected)?;
-        }
-    }
-    Ok(())
-}
-
-/// The engine resolves the path again at the start and for each `docker cp`. So no restricted task may be able to change it. Blocks.
-fn check_bind(source: &Path, restriction: &Restriction) -> Result<(), String> {
-    if source.components().any(|component| component == Component::ParentDir) {
-        return Err("a restricted stack cannot use `..`".to_owned());
-    }
-    if let Some(parent) = restriction.writable_binds.iter().map(Path::new).find(|parent| source.starts_with(parent) && source != *parent) {
-        return Err(format!("a restricted stack may write to {}, and could replace the source with a symbolic link", parent.display()));
-    }
-    // With a slash at its end, a path names the target of its link.
-    for path in source.components().as_path().ancestors() {
-        match path.symlink_metadata() {
-            Ok(metadata) if metadata.is_symlink() => {
-                let real = source.canonicalize().map(|real| format!("; the real path is {}", real.display())).unwrap_or_default();
-                return Err(format!("{} is a symbolic link, which a restricted stack cannot follow{real}", path.display()));
-            }
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.to_string()),
-            _ => {}
         }
     }
     Ok(())
@@ -115,23 +90,6 @@ impl<'a> VolumeClaim<'a> {
 mod tests {
     use super::*;
     use swarm_types::access::{Grant, Grants};
-
-    #[test]
-    fn a_bind_follows_no_link_and_has_no_writable_parent() {
-        let dir = tempfile::tempdir().unwrap();
-        let root = dir.path().canonicalize().unwrap();
-        std::fs::create_dir_all(root.join("real/inner")).unwrap();
-        std::os::unix::fs::symlink("real", root.join("link")).unwrap();
-        let restriction = Restriction { writable_binds: [root.join("data").display().to_string()].into(), ..Restriction::default() };
-        let check = |path| check_bind(&root.join(path), &restriction);
-        for path in ["real/inner", "real/missing", "data", "data/", "database"] {
-            assert_eq!(check(path), Ok(()), "{path}");
-        }
-        for path in ["link", "link/", "link/.", "link/missing", "real/../real", "data/inner"] {
-            assert!(check(path).is_err(), "{path}");
-        }
-        assert!(check("link/inner").unwrap_err().ends_with(&format!("the real path is {}/real/inner", root.display())));
-    }
 
     #[test]
     fn a_stack_gets_only_its_own_and_granted_volumes() {
