@@ -31,6 +31,8 @@ const TASK_CONNECTIONS_MAX: usize = 32;
 const RESERVED_CONNECTIONS: usize = 4;
 /// Further connections of the node's tasks wait.
 const SHARED_CONNECTIONS_MAX: usize = 128;
+/// Half of the tunnels of a node, because a deployer can start any number of tasks. Further connections of a stack wait.
+const STACK_CONNECTIONS_MAX: usize = 192;
 /// `accept` fails when descriptors are exhausted. An immediate retry would spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -46,13 +48,16 @@ pub(crate) struct TaskSockets {
 struct TaskSocket {
     /// Whether the container may still mount the socket of a previous agent process.
     needs_remount: bool,
+    stack: Option<String>,
+    /// All sockets of the stack share them.
+    stack_permits: Arc<Semaphore>,
     _accept_loop: AbortOnDropHandle<()>,
 }
 
 pub(crate) struct TaskConnection {
     pub(crate) task: TaskId,
     pub(crate) stream: UnixStream,
-    _permits: [OwnedSemaphorePermit; 2],
+    _permits: [OwnedSemaphorePermit; 3],
 }
 
 impl TaskSockets {
@@ -72,7 +77,7 @@ impl TaskSockets {
     }
 
     /// `has_container` says that a container may mount the path already.
-    pub(crate) fn ensure_listening(&self, task: TaskId, has_container: bool) -> io::Result<()> {
+    pub(crate) fn ensure_listening(&self, task: TaskId, stack: Option<&str>, has_container: bool) -> io::Result<()> {
         let mut sockets = self.lock();
         if sockets.contains_key(&task) {
             return Ok(());
@@ -84,8 +89,15 @@ impl TaskSockets {
         let dir = fs::File::open(&self.dir)?;
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/{task}", dir.as_raw_fd()))?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o666))?;
-        let accept_loop = tokio::spawn(accept_connections(task, listener, Arc::clone(&self.shared_permits), self.connections_tx.clone()));
-        sockets.insert(task, TaskSocket { needs_remount: has_container || was_bound, _accept_loop: AbortOnDropHandle::new(accept_loop) });
+        let sibling = sockets.values().find(|socket| stack.is_some() && socket.stack.as_deref() == stack);
+        let stack_permits =
+            sibling.map_or_else(|| Arc::new(Semaphore::new(STACK_CONNECTIONS_MAX)), |socket| Arc::clone(&socket.stack_permits));
+        let permits = [&stack_permits, &self.shared_permits].map(Arc::clone);
+        let _accept_loop = AbortOnDropHandle::new(tokio::spawn(accept_connections(task, listener, permits, self.connections_tx.clone())));
+        sockets.insert(
+            task,
+            TaskSocket { needs_remount: has_container || was_bound, stack: stack.map(str::to_owned), stack_permits, _accept_loop },
+        );
         Ok(())
     }
 
@@ -128,7 +140,12 @@ impl TaskSockets {
     }
 }
 
-async fn accept_connections(task: TaskId, listener: UnixListener, shared: Arc<Semaphore>, connections_tx: mpsc::Sender<TaskConnection>) {
+async fn accept_connections(
+    task: TaskId,
+    listener: UnixListener,
+    [of_stack, shared]: [Arc<Semaphore>; 2],
+    connections_tx: mpsc::Sender<TaskConnection>,
+) {
     let [all, reserved] = [TASK_CONNECTIONS_MAX, RESERVED_CONNECTIONS].map(|count| Arc::new(Semaphore::new(count)));
     loop {
         let task_permit = acquire(&all).await;
@@ -140,12 +157,13 @@ async fn accept_connections(task: TaskId, listener: UnixListener, shared: Arc<Se
                 continue;
             }
         };
+        let stack_permit = acquire(&of_stack).await;
         let node_permit = tokio::select! {
             biased;
             permit = acquire(&reserved) => permit,
             permit = acquire(&shared) => permit,
         };
-        if connections_tx.send(TaskConnection { task, stream, _permits: [task_permit, node_permit] }).await.is_err() {
+        if connections_tx.send(TaskConnection { task, stream, _permits: [task_permit, stack_permit, node_permit] }).await.is_err() {
             return;
         }
     }
@@ -159,13 +177,32 @@ async fn acquire(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn further_tasks_give_a_stack_no_further_connections() {
+        let dir = tempfile::tempdir().unwrap();
+        let sockets = TaskSockets::new(dir.path().join("s"));
+        let [first, second, other] = [1, 2, 3].map(|byte| TaskId::from_random([byte; 16]));
+        let connect = |task, stack| {
+            sockets.ensure_listening(task, Some(stack), false).unwrap();
+            std::os::unix::net::UnixStream::connect(sockets.path(task)).unwrap()
+        };
+        let _client = connect(first, "shop");
+        let open = sockets.accept().await;
+        sockets.lock()[&first].stack_permits.forget_permits(STACK_CONNECTIONS_MAX);
+        let _clients = [connect(second, "shop"), connect(other, "blog")];
+        assert_eq!(sockets.accept().await.task, other);
+        assert!(tokio::time::timeout(ACCEPT_RETRY_DELAY, sockets.accept()).await.is_err());
+        drop(open);
+        assert_eq!(sockets.accept().await.task, second);
+    }
+
     #[tokio::test]
     async fn a_task_at_its_limit_delays_no_other_task() {
         let dir = tempfile::tempdir().unwrap();
         let sockets = TaskSockets::new(dir.path().join("s"));
         let [greedy, other] = [1, 2].map(|byte| TaskId::from_random([byte; 16]));
         let connect = |task| {
-            sockets.ensure_listening(task, false).unwrap();
+            sockets.ensure_listening(task, None, false).unwrap();
             std::os::unix::net::UnixStream::connect(sockets.path(task)).unwrap()
         };
         let _clients = [greedy; TASK_CONNECTIONS_MAX + 1].map(connect);

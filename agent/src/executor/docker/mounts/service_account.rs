@@ -15,7 +15,7 @@ pub(crate) fn socket_mount(executor: &DockerExecutor, config: &ContainerConfig) 
     match &executor.task_sockets {
         _ if !config.has_service_account => Ok(None),
         Some(sockets) if executor.client.is_local() => {
-            sockets.ensure_listening(config.task_id, false).map_err(|error| transient("create", error))?;
+            sockets.ensure_listening(config.task_id, config.stack.as_deref(), false).map_err(|error| transient("create", error))?;
             let source = Some(sockets.path(config.task_id).display().to_string());
             let target = Some(TASK_SOCKET_TARGET.to_owned());
             Ok(Some(Mount { typ: Some(MountType::BIND), source, target, read_only: Some(true), ..Mount::default() }))
@@ -35,7 +35,8 @@ pub(crate) async fn restore_socket(
     if matches!(container.phase, Phase::Exited(_)) || !sources.any(|source| Path::new(source) == sockets.path(task)) {
         return Ok(());
     }
-    let listening = sockets.ensure_listening(task, true);
+    let stack = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(crate::task_labels::LABEL_STACK));
+    let listening = sockets.ensure_listening(task, stack.map(String::as_str), true);
     let Phase::Running(running) = &mut container.phase else { return listening.map_err(|error| transient("create", error)) };
     let mounted = match listening {
         Ok(()) => sockets.ensure_mounted(task, container.id.as_str(), running.pid).await,
