@@ -178,7 +178,7 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
         print_unlock_instructions(cli).await?;
     }
     warn_of_setup_problems(cli).await;
-    if request.force_new_cluster { Ok(()) } else { confirm_encryption(&args.spec, cli).await }
+    if request.force_new_cluster { restore::warn_of_lost_revocations(cli).await } else { confirm_encryption(&args.spec, cli).await }
 }
 
 /// An older manager ignores `--encrypt` and applies the other flags. Call this last, so that the operator still gets a new unlock key.

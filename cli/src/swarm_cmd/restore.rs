@@ -7,9 +7,9 @@ use crate::backup::{self, DecryptionFlags};
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::CliResult;
-use crate::output::print;
+use crate::output::{print, warn};
 use swarm_client::paths;
-use swarm_types::{NodeId, Swarm};
+use swarm_types::{NodeId, Swarm, access::User};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RestoreArgs {
@@ -38,6 +38,21 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
     let swarm: Swarm = cli.api.get("/swarm").await?;
     if swarm.spec.encryption_config.auto_lock_managers {
         print_unlock_instructions(cli).await?;
+    }
+    warn_of_lost_revocations(cli).await
+}
+
+/// A restored or forced state may lack the latest writes. Docker Swarm has no users, and gets no warning.
+pub(super) async fn warn_of_lost_revocations(cli: &Cli) -> CliResult {
+    let Some(users) = cli.api.find::<Vec<User>>(paths::LIST_USERS).await? else { return Ok(()) };
+    warn("WARNING: this state may lack later revocations. Repeat each `swarm join-token --rotate`, `node rm` and `stack revoke` since.");
+    let suspended = users.iter().filter(|user| user.credentials.iter().any(|credential| credential.suspended));
+    let names: Vec<_> = suspended.map(|user| user.name.as_str()).collect();
+    if !names.is_empty() {
+        warn(
+            "WARNING: the credentials of all users are suspended. Repeat each `swarm user rm`, `rotate` and `update` since, and then run:",
+        );
+        warn(&format!("    swarm user resume {}", names.join(" ")));
     }
     Ok(())
 }

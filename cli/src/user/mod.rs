@@ -7,12 +7,13 @@ pub(crate) mod ui;
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};
-use crate::error::CliResult;
-use crate::output::{print, print_line};
+use crate::error::{CliError, CliResult};
+use crate::output::{print, print_line, warn};
 use crate::render::inspect::{InspectArgs, print_objects};
 use crate::render::list::FORMAT_HELP;
 use credential::CredentialFlags;
 use swarm_client::paths;
+use swarm_types::Timestamp;
 use swarm_types::access::{CredentialRequest, Right, Rights, User, UserCreate, UserRole};
 
 const ROLE_HELP: &str = "Role of the user:
@@ -34,7 +35,10 @@ pub(crate) enum UserCommand {
     /// List users
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(LsArgs),
-    /// Remove one or more users, and end their open requests
+    /// Accept the credentials that a restore or a forced cluster has suspended
+    #[command(override_usage = "USER [USER...]", after_help = "swarm user resume $(swarm user ls --quiet)")]
+    Resume(PositionalArgs),
+    /// Remove one or more users, with the credentials that they have issued
     #[command(override_usage = "USER [USER...]", alias = "remove")]
     Rm(PositionalArgs),
     /// Issue a new credential, and revoke the earlier ones
@@ -58,6 +62,9 @@ pub(crate) struct CreateArgs {
     /// What the user may read beyond the role ("env", "configs", "logs")
     #[arg(long, value_name = "strings", value_delimiter = ',', value_parser = parse_right)]
     allow: Vec<Right>,
+    /// Restrict a stack even if its running services lack grants
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    force: Option<bool>,
     #[command(flatten)]
     credential: CredentialFlags,
     #[arg(hide = true)]
@@ -90,7 +97,7 @@ pub(crate) struct RotateArgs {
 pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "string", value_parser = parse_role, help = ROLE_HELP)]
     role: Option<UserRole>,
-    /// Apply the role to the whole cluster instead of named stacks
+    /// Apply the role to the whole cluster; such an admin is root on every host
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     cluster: Option<bool>,
     /// Add stacks that the role applies to
@@ -105,6 +112,9 @@ pub(crate) struct UpdateArgs {
     /// Remove rights beyond the role
     #[arg(long, value_name = "strings", value_delimiter = ',', value_parser = parse_right)]
     allow_rm: Vec<Right>,
+    /// Restrict a stack even if its running services lack grants
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    force: Option<bool>,
     #[arg(hide = true)]
     users: Vec<String>,
 }
@@ -129,9 +139,17 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
             let users: Vec<User> = cli.api.get(paths::LIST_USERS).await?;
             show::print_users(&users, args.format.as_deref(), args.quiet.unwrap_or_default())
         }
+        UserCommand::Resume(PositionalArgs { args }) => {
+            invocation.at_least_one_arg(&args)?;
+            let mut failures = Vec::new();
+            for name in &args {
+                failures.extend(cli.api.post_empty(&paths::resume_user(name), None::<&()>).await.and_then(|()| print_line(name)).err());
+            }
+            CliError::join(failures)
+        }
         UserCommand::Rm(PositionalArgs { args }) => {
             invocation.at_least_one_arg(&args)?;
-            cli.api.delete_each(&args, paths::remove_user).await
+            remove(&args, cli).await
         }
         UserCommand::Rotate(args) => {
             let path = paths::rotate_user(invocation.one_arg(&args.users)?);
@@ -151,7 +169,7 @@ async fn create(args: CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResu
     }
     let rights = Rights { role, cluster, stacks: args.stack.into_iter().collect(), allow: args.allow.into_iter().collect() };
     let request = UserCreate { name, rights, credential: args.credential.to_request() };
-    args.credential.issue(paths::CREATE_USER, &request, invocation, cli).await
+    args.credential.issue(&format!("{}?force={}", paths::CREATE_USER, args.force.unwrap_or_default()), &request, invocation, cli).await
 }
 
 async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -161,8 +179,20 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     }
     let user: User = cli.api.get(&paths::inspect_user(name)).await?;
     let rights = merge_rights(user.rights, args).map_err(|error| error.context(&format!("user {name}")))?;
-    cli.api.post_and_warn(&format!("{}?version={}", paths::update_user(user.id.as_str()), user.version.index), &rights).await?;
+    let path = format!("{}?version={}&force={}", paths::update_user(user.id.as_str()), user.version.index, args.force.unwrap_or_default());
+    cli.api.post_and_warn(&path, &rights).await?;
     print_line(name)
+}
+
+async fn remove(names: &[String], cli: &Cli) -> CliResult {
+    let users: Vec<User> = cli.api.get(paths::LIST_USERS).await?;
+    let now = Timestamp::from_system(std::time::SystemTime::now());
+    let (removed, kept): (Vec<_>, Vec<_>) =
+        users.into_iter().partition(|user| names.contains(&user.name) || names.contains(&user.id.to_string()));
+    for warning in removed.iter().filter_map(|user| user.describe_dependents(&kept, "end with its removal", now)) {
+        warn(&format!("WARNING: {warning}"));
+    }
+    cli.api.delete_each(names, paths::remove_user).await
 }
 
 /// A removal without effect is an error, because the admin would believe that a right has ended.

@@ -32,13 +32,14 @@ pub(super) fn print_users(users: &[User], format: Option<&str>, quiet: bool) -> 
 fn to_row(user: &User) -> Row {
     let kinds: BTreeSet<_> = user.credentials.iter().map(|credential| credential.kind).collect();
     let last_expiry = user.credentials.iter().map(|credential| credential.expires_at).max();
+    let is_suspended = user.credentials.iter().any(|credential| credential.suspended);
     Row::new("formatter.userContext")
         .column("ID", user.id.as_str())
         .column("Name", user.name.as_str())
         .column("Role", user.rights.role.as_str())
         .column("Stacks", describe_scope(&user.rights))
         .column("Allow", join(&user.rights.allow))
-        .column("Credential", join(kinds))
+        .column("Credential", join(kinds) + if is_suspended { " (suspended)" } else { "" })
         .column("Expires", last_expiry.map(describe_expiry).unwrap_or_default())
 }
 
@@ -53,7 +54,12 @@ pub(super) fn pretty(user: &User) -> String {
     out.line("Credentials:");
     for credential in &user.credentials {
         let start = to_seconds_text(credential.created_at);
-        out.line(&format!(" {} from {start} until {}", credential.kind, describe_expiry(credential.expires_at)));
+        let mut parts = vec![format!(" {} from {start} until {}", credential.kind, describe_expiry(credential.expires_at))];
+        let known = credential.origin.issuers.iter().map(|issuer| issuer.name.as_str());
+        let issuers = join(known.chain((!credential.origin.complete).then_some("(unknown)")));
+        parts.extend((!issuers.is_empty()).then(|| format!("issued by {issuers}")));
+        parts.extend(credential.suspended.then(|| "suspended".to_owned()));
+        out.line(&parts.join("; "));
     }
     out.0
 }

@@ -5,7 +5,7 @@ use swarm_protocol::Subject;
 use swarm_state::{BrowserSession, SessionIssuer, SessionStage, State};
 use swarm_types::{
     TaskId, TaskState, Timestamp,
-    access::{API_LABEL, Right, Rights, ServiceAccount, UserRole},
+    access::{API_LABEL, CLUSTER_ADMIN_WARNING, Credential, Right, Rights, ServiceAccount, User, UserRole},
 };
 
 /// A client with its rights in one state.
@@ -13,6 +13,8 @@ use swarm_types::{
 pub struct Principal {
     pub name: PrincipalName,
     pub rights: Rights,
+    /// Whether the user has rights that an issuer of its credential lacks.
+    pub is_limited: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +36,16 @@ pub enum InvalidCredential {
     Unknown,
     #[error("the credential of user {user} expired at {at}; an admin issues a new one with `swarm user rotate {user}`")]
     Expired { user: String, at: Timestamp },
+    #[error(
+        "the credential of user {user} has ended with the rights of its issuer {issuer}; \
+         an admin issues a new one with `swarm user rotate {user}`"
+    )]
+    Issuer { user: String, issuer: String },
+    #[error(
+        "a restore or a forced cluster has suspended the credential of user {0}; \
+         unless it was revoked, an admin of the cluster runs `swarm user resume {0}`"
+    )]
+    Suspended(String),
     #[error("the task has ended, or its service no longer has this service account")]
     ServiceAccount,
     #[error("this browser is not logged in; `swarm ui` prints a login link")]
@@ -52,12 +64,12 @@ impl Principal {
     /// Returns the client of a local socket, which may do everything.
     #[must_use]
     pub fn local() -> Self {
-        Self { name: PrincipalName::Local, rights: Rights { role: UserRole::Admin, cluster: true, ..Rights::default() } }
+        Self { name: PrincipalName::Local, rights: Rights { role: UserRole::Admin, cluster: true, ..Rights::default() }, is_limited: false }
     }
 
     pub(crate) fn deployer(name: &str, stack: &str) -> Self {
         let rights = Rights { role: UserRole::Deployer, stacks: [stack.to_owned()].into(), ..Rights::default() };
-        Self { name: PrincipalName::User(name.to_owned()), rights }
+        Self { name: PrincipalName::User(name.to_owned()), rights, is_limited: false }
     }
 
     /// Returns the name that marks the writes of this client as [user data](crate::user_data).
@@ -82,7 +94,8 @@ impl Principal {
                 if credential.expires_at <= now {
                     return Err(InvalidCredential::Expired { user: user.name.clone(), at: credential.expires_at });
                 }
-                Ok(Self { name: PrincipalName::User(user.name.clone()), rights: user.rights.clone() })
+                let rights = credential_rights(state, user, credential)?;
+                Ok(Self { name: PrincipalName::User(user.name.clone()), is_limited: rights != user.rights, rights })
             }
         }
     }
@@ -94,12 +107,7 @@ impl Principal {
             Some((user, credential)) => Self::of(state, Subject::User(user, credential), now).ok()?,
             None => Self { name: PrincipalName::LocalBrowser, ..Self::local() },
         };
-        let issuer = match session.issuer {
-            SessionIssuer::Local => Subject::Local,
-            SessionIssuer::User(user, credential) => Subject::User(user, credential),
-            SessionIssuer::Session(id) => Subject::Browser(id),
-        };
-        let issuer = Self::of(state, issuer, now).ok()?;
+        let issuer = Self::of(state, session_issuer(session), now).ok()?;
         let may_issue = issuer == own || (issuer.rights.has(Right::Users) && issuer.rights.includes(&own.rights));
         (may_issue && now < session.expires_at).then_some(own)
     }
@@ -112,7 +120,7 @@ impl Principal {
         let at_start = ServiceAccount::rights(&state.spec(task.spec)?.service_labels)?;
         let current = ServiceAccount::rights(&service.labels)?;
         let rights = if current.includes(&at_start) { at_start } else { Some(current).filter(|current| at_start.includes(current))? };
-        Some(Self { name: PrincipalName::ServiceAccount(service.name.clone()), rights })
+        Some(Self { name: PrincipalName::ServiceAccount(service.name.clone()), rights, is_limited: false })
     }
 
     /// Whether admission lets every spec of this client pass.
@@ -126,18 +134,52 @@ impl Principal {
             return Ok(());
         }
         let role = right.role();
-        let command = match &self.name {
+        let advice = match &self.name {
             PrincipalName::ServiceAccount(_) if role == UserRole::Admin => {
                 return Err(Denial(format!("{self} lacks the right '{right}', which no service account can have")));
             }
             PrincipalName::ServiceAccount(service) => {
-                format!("swarm service update {service} --label-add {API_LABEL}={}", ServiceAccount { role, cluster: self.rights.cluster })
+                format!(
+                    "`swarm service update {service} --label-add {API_LABEL}={}`",
+                    ServiceAccount { role, cluster: self.rights.cluster }
+                )
             }
-            user if Right::OPTIONAL.contains(&right) => format!("swarm user update {user} --allow-add {right}"),
-            user if right == Right::Cluster => format!("swarm user update {user} --role {role} --cluster"),
-            user => format!("swarm user update {user} --role {role}"),
+            user if self.is_limited => {
+                return Err(Denial(format!(
+                    "{self} lacks the right '{right}'; an admin issues a new credential with `swarm user rotate {user}`"
+                )));
+            }
+            user if Right::OPTIONAL.contains(&right) => format!("`swarm user update {user} --allow-add {right}`"),
+            _ => self.advise_role(role, right == Right::Cluster),
         };
-        Err(Denial(format!("{self} lacks the right '{right}'; an admin grants it with `{command}`")))
+        Err(Denial(format!("{self} lacks the right '{right}'; an admin grants it with {advice}")))
+    }
+
+    /// Returns the command that gives this user a role, and says if the result is root.
+    pub(crate) fn advise_role(&self, role: UserRole, adds_cluster: bool) -> String {
+        let command = format!("`swarm user update {} --role {role}{}`", self.name, if adds_cluster { " --cluster" } else { "" });
+        let is_root = role == UserRole::Admin && (adds_cluster || self.rights.cluster);
+        if is_root { format!("{command}, but {CLUSTER_ADMIN_WARNING}") } else { command }
+    }
+}
+
+/// Returns the rights that the user and all issuers of its credential have now. Ignores the expiry.
+pub fn credential_rights(state: &State, user: &User, credential: &Credential) -> Result<Rights, InvalidCredential> {
+    if credential.suspended {
+        return Err(InvalidCredential::Suspended(user.name.clone()));
+    }
+    credential.origin.issuers.iter().try_fold(user.rights.clone(), |rights, issuer| {
+        let limit = state.access().user(issuer.id).map(|issuer| &issuer.api.rights);
+        let shared = limit.and_then(|limit| if limit.includes(&rights) { Some(rights) } else { rights.intersect(limit) });
+        shared.ok_or_else(|| InvalidCredential::Issuer { user: user.name.clone(), issuer: issuer.name.clone() })
+    })
+}
+
+pub(crate) fn session_issuer(session: &BrowserSession) -> Subject {
+    match session.issuer {
+        SessionIssuer::Local => Subject::Local,
+        SessionIssuer::User(user, credential) => Subject::User(user, credential),
+        SessionIssuer::Session(id) => Subject::Browser(id),
     }
 }
 
@@ -146,6 +188,7 @@ impl fmt::Display for Principal {
         match &self.name {
             PrincipalName::Local => f.write_str("the local client"),
             PrincipalName::LocalBrowser => f.write_str("the browser of a local client"),
+            PrincipalName::User(name) if self.is_limited => write!(f, "user {name} (limited by the issuer of this credential)"),
             PrincipalName::User(name) => write!(f, "user {name}"),
             PrincipalName::ServiceAccount(name) => write!(f, "the service account of {name}"),
         }

@@ -18,6 +18,8 @@ pub enum Feature {
     Label(String),
     /// The flag of a setting of the cluster.
     Setting(&'static str),
+    /// An older manager would drop the issuers, and the credential would then exceed them.
+    CredentialIssuers,
 }
 
 /// This build must not use the state, because it would ignore or drop a part of it.
@@ -56,10 +58,17 @@ impl Requirement {
             }
             _ => None,
         });
+        let issuers = batch.changes.iter().filter_map(|change| match change {
+            Change::Put { object: Object::User(user), .. } if user.api.credentials.iter().any(|it| !it.origin.issuers.is_empty()) => {
+                Some(Self { release: Release::V0_2, feature: Feature::CredentialIssuers })
+            }
+            _ => None,
+        });
         let min_release = state.min_release();
         tables
             .chain(labels)
             .chain(settings)
+            .chain(issuers)
             .filter(|requirement| requirement.release > min_release)
             .max_by_key(|requirement| requirement.release)
     }
@@ -79,6 +88,7 @@ impl fmt::Display for Feature {
             Self::Table(table) => write!(f, "the use of {}", format!("{table:?}").to_lowercase()),
             Self::Label(name) => write!(f, "the label {name}"),
             Self::Setting(flag) => write!(f, "the setting {flag}"),
+            Self::CredentialIssuers => f.write_str("a credential that one user issues to another"),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_access::{PrincipalName, View};
+use swarm_access::{ClientGroup, Principal, PrincipalName, View};
 use swarm_protocol::{Caller, Subject, node_stream::AccessRecord};
 use swarm_state::{Change, Cluster, Key, Object, State};
 use swarm_types::{
@@ -19,12 +19,18 @@ use tokio::time::Instant;
 
 /// The user of a request without a valid credential.
 const UNKNOWN_USER: &str = "(unknown)";
+/// The group of all requests without a valid credential.
+const UNAUTHENTICATED_GROUP: &str = "unauthenticated";
 /// Longer texts are cut off. A client chooses most of them.
 const NAME_CHARS_MAX: usize = 128;
 const DETAIL_CHARS_MAX: usize = 512;
 /// Each manager records this many refusals per author and period, and counts the others.
 const REFUSALS_MAX: u64 = 30;
+/// The same for all authors of a group.
+const GROUP_REFUSALS_MAX: u64 = 4 * REFUSALS_MAX;
 const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
+/// The count of the refusals without a record waits this long for a next record. Its user may have been removed.
+const REFUSAL_COUNT_RETENTION: Duration = Duration::from_secs(3600);
 
 /// Starts the record of an allowed request. It also names a user whose credential is no longer valid.
 pub(super) fn new_record(state: &State, subject: Subject, caller: &Caller, action: &str) -> AuditRecord {
@@ -41,7 +47,10 @@ pub(super) fn new_record(state: &State, subject: Subject, caller: &Caller, actio
         Subject::Anonymous => None,
     };
     let user = name.map_or_else(|| UNKNOWN_USER.to_owned(), |name| name.to_string());
-    AuditRecord { time: crate::now(), user, address: caller.name().to_owned(), action: action.to_owned(), ..AuditRecord::default() }
+    let time = crate::now();
+    let group =
+        Principal::of(state, subject, time).map_or_else(|_| UNAUTHENTICATED_GROUP.to_owned(), |it| ClientGroup::of(state, &it).to_string());
+    AuditRecord { time, user, group, address: caller.name().to_owned(), action: action.to_owned(), ..AuditRecord::default() }
 }
 
 /// Returns `None` for a read.
@@ -162,8 +171,8 @@ fn add_stack_records(state: &State, request: &ApiRequest, changes: &mut Vec<Chan
 
 /// Bounds the texts, and replaces the characters that would control the terminal of a reader.
 pub(super) fn to_change(mut record: AuditRecord) -> Change {
-    let AuditRecord { sequence: _, time: _, verdict: _, user, address, action, object, stack, detail } = &mut record;
-    let names = [user, address, action, object, stack].map(|name| (name, NAME_CHARS_MAX));
+    let AuditRecord { sequence: _, time: _, verdict: _, user, group, address, action, object, stack, detail } = &mut record;
+    let names = [user, group, address, action, object, stack].map(|name| (name, NAME_CHARS_MAX));
     for (text, chars_max) in names.into_iter().chain([(detail, DETAIL_CHARS_MAX)]) {
         if text.len() > chars_max || text.contains(char::is_control) {
             *text = text.chars().take(chars_max).map(|c| if c.is_control() { ' ' } else { c }).collect();
@@ -235,7 +244,7 @@ fn changed_fields<T: Serialize>(old: &T, new: &T) -> String {
 /// Limits the records of refusals, because each is a write to the Raft log.
 #[derive(Default)]
 pub(super) struct RefusalLimiter {
-    /// The start of each author's period, and the refusals in it.
+    /// The start of the period of each author and group, and the refusals in it.
     periods: Mutex<BTreeMap<String, (Instant, u64)>>,
 }
 
@@ -243,21 +252,25 @@ impl RefusalLimiter {
     /// Returns `None` above the limit. The last record of a period says so, and the next record has the count.
     pub(super) fn admit(&self, mut record: AuditRecord) -> Option<AuditRecord> {
         let mut periods = self.periods.lock().expect("the lock is not poisoned");
-        let (start, count) = periods.entry(record.author().to_owned()).or_insert((Instant::now(), 0));
-        if start.elapsed() >= REFUSAL_PERIOD {
-            if *count > REFUSALS_MAX {
-                record.detail.insert_str(0, &format!("({} earlier refusals have no record) ", *count - REFUSALS_MAX));
+        let of_author = (format!("{} {}", record.group, record.author()), REFUSALS_MAX, "refusals");
+        let of_group = (record.group.clone(), GROUP_REFUSALS_MAX, "refusals of the group");
+        for (key, limit, noun) in [of_author, of_group] {
+            let (start, count) = periods.entry(key).or_insert((Instant::now(), 0));
+            if start.elapsed() >= REFUSAL_PERIOD {
+                if *count > limit {
+                    record.detail.insert_str(0, &format!("({} earlier {noun} have no record) ", *count - limit));
+                }
+                *start = Instant::now();
+                *count = 0;
             }
-            *start = Instant::now();
-            *count = 0;
+            *count += 1;
+            if *count > limit {
+                return None;
+            } else if *count == limit {
+                record.detail.insert_str(0, &format!("(further {noun} have no record in this minute) "));
+            }
         }
-        *count += 1;
-        if *count > REFUSALS_MAX {
-            return None;
-        } else if *count == REFUSALS_MAX {
-            record.detail.insert_str(0, "(further refusals of this minute have no record) ");
-        }
-        periods.retain(|_, (start, count)| *count > REFUSALS_MAX || start.elapsed() < REFUSAL_PERIOD);
+        periods.retain(|_, (start, count)| start.elapsed() < if *count > REFUSALS_MAX { REFUSAL_COUNT_RETENTION } else { REFUSAL_PERIOD });
         Some(record)
     }
 }

@@ -166,18 +166,22 @@ declare_endpoints! {
     /// Inspect a user. Serves `swarm user inspect`.
     endpoint("GET", "/swarm/users/{id}", "user.inspect", Users, Read(users::inspect)) => inspect_user() -> 200 User;
     /// Create a user with its first credential. The named stacks of a deployer or an admin become restricted.
+    /// - `force` (boolean): Restricts a stack even if its running services lack grants.
     /// - 201: The credential. No later response shows it.
     endpoint("POST", "/swarm/users/create", "user.create", Users, Write(|c, r| users::create(c, r).boxed()))
         => create_user(UserCreate) -> 201 IssuedCredential;
-    /// Replace the rights of a user. A change ends its open streams. Its credentials stay valid.
+    /// Replace the rights of a user. A change ends its open streams. Its credentials stay within the rights of their issuers.
     /// - `version` (integer, required): The current version of the user.
+    /// - `force` (boolean): Restricts a stack even if its running services lack grants.
     endpoint("POST", "/swarm/users/{id}/update", "user.update", Users, Write(|c, r| users::update(c, r).boxed()))
         => update_user(Rights) -> 200 UpdateResponse;
     /// Issue a new credential. Without `Keep`, it revokes the earlier credentials and ends their streams.
     /// - 200: The credential. No later response shows it.
     endpoint("POST", "/swarm/users/{id}/rotate", "user.rotate", Users, Write(|c, r| users::rotate(c, r).boxed()))
         => rotate_user(CredentialRequest) -> 200 IssuedCredential;
-    /// Remove a user. Ends its open streams. Its stacks stay restricted.
+    /// Accept the credentials of a user again. A restore and a forced cluster suspend them.
+    endpoint("POST", "/swarm/users/{id}/resume", "user.resume", Cluster, Write(|c, r| users::resume(c, r).boxed())) => resume_user() -> 204;
+    /// Remove a user. Ends its open streams, and the credentials that it has issued. Its stacks stay restricted.
     endpoint("DELETE", "/swarm/users/{id}", "user.remove", Users, Write(|c, r| users::remove(c, r).boxed())) => remove_user() -> 204;
     /// Issue a link that logs one browser in. The link works once, within five minutes. The API port must be on. A service account gets no
     /// link.
@@ -352,10 +356,11 @@ declare_endpoints! {
     endpoint("POST", "/networks/prune", "network.prune", Cluster, Write(|c, r| networks::prune(c, r).boxed()));
     endpoint("DELETE", "/networks/{id}", "network.remove", Deploy, Write(|c, r| networks::remove(c, r).boxed()));
     /// List the volumes of all nodes. Asks the nodes. Without filters it adds the recorded volumes that no node has listed.
+    /// A user of named stacks gets their volumes.
     /// - `filters`: As for `GET /volumes`.
-    /// - `size` (boolean): Measures for five seconds at most.
+    /// - `size` (boolean): Measures for five seconds at most, and only for an admin of the cluster.
     /// - 200: One item for each volume and node, and a warning for each node without a list.
-    endpoint("GET", "/swarm/volumes", "volume.list", Cluster, FanOutRead(|c, r, v| volumes::list::list(c, r, v).boxed()))
+    endpoint("GET", "/swarm/volumes", "volume.list", Right::Read, FanOutRead(|c, r, v| volumes::list::list(c, r, v).boxed()))
         => list_cluster_volumes() -> 200 volumes::list::VolumeListing;
     /// Remove a volume from one node and from the records. Also removes the stopped containers of tasks that hold the volume.
     /// - `node` (required): A hostname or an id.

@@ -1,8 +1,11 @@
 //! Ties a write to the policy of its stack: it checks user data, the quota, the budgets and the names, and restricts the stack of a deployer.
 
-use crate::store::Store;
+use crate::{routes::compile_routes, store::Store};
 use std::sync::Arc;
-use swarm_access::{Denial, View, check_budget, check_quota, check_stack_names, user_data::check_service_change};
+use swarm_access::{
+    Denial, ProxyCompiler, View, check_budget, check_quota, check_restriction, check_stack_names, user_data::check_service_change,
+};
+use swarm_pki::ServerCertificate;
 use swarm_state::{Batch, Change, Guard, Key, Object, State};
 use swarm_types::{
     Actor, Labels, StackPolicyId,
@@ -64,7 +67,7 @@ fn enforce_limits(view: &View, others: &State, changes: &mut Vec<Change>, only_s
     // Admission and the quota read the sidecars of a service, so the write of one conflicts with the other writes of its stack.
     let has_sidecar = objects.iter().filter_map(|object| object.as_service()).any(|service| is_sidecar(&service.current.spec.labels));
     if !is_admin && !only_scales && !policy.restricted {
-        Arc::make_mut(&mut policy).restricted = true;
+        restrict(view, &mut policy, false)?;
     } else if !(takes_quota || has_sidecar) || !is_stored {
         return Ok(is_stored.then_some(Guard::At(Key::StackPolicy(policy.id), policy.version)));
     }
@@ -85,12 +88,29 @@ fn check_services(view: &View, changes: &[Change]) -> Result<(), Denial> {
     services.into_iter().try_for_each(|new| check_service_change(&after, state.service(new.id).map(|old| &**old), new))
 }
 
+/// Every stack becomes restricted here. Unless `is_forced`, it refuses while that would break what the stack runs.
+pub(super) fn restrict(view: &View, policy: &mut Arc<StackPolicy>, is_forced: bool) -> Result<(), Denial> {
+    Arc::make_mut(policy).restricted = true;
+    // The proxy ignores a secret that does not parse.
+    let proxy = ProxyCompiler {
+        compile_routes,
+        certificate_hosts: |pem| ServerCertificate::from_pem(pem).into_iter().flat_map(|it| it.names).collect(),
+    };
+    if is_forced { Ok(()) } else { check_restriction(view, policy, proxy) }
+}
+
 /// Warns if the write of an object with these labels will restrict a stack that has services.
 pub(super) fn restriction_warning(View { state, principal }: &View, labels: &Labels) -> Option<String> {
     let stack = stack_of(labels).filter(|_| !principal.is_cluster_admin() && state.access().restriction(labels).is_none())?;
+    describe_isolation(state, stack)
+}
+
+/// Names the effects of a restriction that no spec reveals, if the stack has services.
+pub(super) fn describe_isolation(state: &State, stack: &str) -> Option<String> {
     state.stack_objects(stack).any(|object| object.as_service().is_some()).then(|| {
         format!(
-            "stack {stack} is now restricted, also its running services; `swarm stack check -c FILE {stack}` lists the grants they need"
+            "stack {stack} is now restricted: its tasks reach the hosts' ports only with the grant --host-access, and other stacks resolve \
+             only its names with {stack}_; `swarm stack check -c FILE {stack}` lists the grants that a deployer needs"
         )
     })
 }

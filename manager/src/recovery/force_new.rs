@@ -4,7 +4,8 @@
 //! 2. The manager takes a new Raft id, so that messages of the old group cannot reach it.
 //! 3. It appends a membership of only that id. This commits the whole log, because an entry that is uncommitted here may have been
 //!    acknowledged by the old leader.
-//! 4. As the leader it demotes all other managers and starts a new epoch.
+//! 4. As the leader it suspends the credentials of users, because its log may lack a revocation. It then demotes all other managers and
+//!    starts a new epoch.
 //!
 //! Every step is repeated after an interruption.
 //!
@@ -106,9 +107,16 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
         if changes.is_empty() {
             break;
         }
-        match store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
+        let suspension = swarm_access::plan_suspension(&state);
+        let commit = async {
+            if !suspension.is_empty() {
+                store.propose_in_parts(Actor::Operator, suspension).await?;
+            }
+            store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await
+        };
+        match commit.await {
             Ok(_) => break,
-            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "a node changed concurrently; retrying"),
+            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "an object changed concurrently; retrying"),
             Err(error) => return Err(error).context("could not record the new cluster"),
         }
     }

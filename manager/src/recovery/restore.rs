@@ -3,6 +3,8 @@
 //! The cluster keeps its id, its root CA and its join tokens, so the surviving nodes still trust it. This host becomes a new node, and the
 //! former managers become workers. A new epoch makes the agents accept a state that is older than their assignments. The stream arrives
 //! over a socket, so its secrets reach the disk only in the encrypted snapshot.
+//!
+//! The backup lacks the later revocations, so the credentials of users stay suspended until an admin resumes them.
 
 use crate::{
     blocking, ca, epochs,
@@ -47,6 +49,8 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
 
     let restored = Cluster { restored_at: Some(crate::now()), ..(**cluster).clone() };
     apply(&mut state, vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
+    let suspension = swarm_access::plan_suspension(&state);
+    apply(&mut state, suspension)?;
     // The state does not contain `node` yet, so this demotes every manager.
     let demotions = force_new::plan_new_cluster(&state, node.id(), 0, "", epochs::unix_time());
     apply(&mut state, demotions)?;

@@ -1,6 +1,6 @@
 //! Checks grants and quotas, and that all rights outlast the managers.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use swarm_testkit::{Cluster, SLEEP};
 use swarm_tests::TIMEOUT;
 
@@ -58,7 +58,8 @@ pub(super) fn election_and_restore_keep_rights(cluster: &Cluster) -> Result<()> 
     root.run("swarm user rm former; swarm stack quota archive --secret-bytes 4")?.ok()?;
     let findings = root.run("swarm doctor")?;
     ensure!(findings.stdout.contains("Hosts: 3"), "{findings}");
-    let list_rights = "swarm user inspect $(swarm user ls -q); swarm stack inspect --pretty $(swarm stack ls --all --format '{{.Name}}')";
+    let list_rights =
+        "swarm user inspect --pretty $(swarm user ls -q); swarm stack inspect --pretty $(swarm stack ls --all --format '{{.Name}}')";
     let rights = root.run(list_rights)?.ok()?;
     let log = root.run("swarm audit --format json")?.ok()?;
     let expect_unchanged = |manager: u8| {
@@ -81,6 +82,11 @@ pub(super) fn election_and_restore_keep_rights(cluster: &Cluster) -> Result<()> 
     root.run_at(follower, "echo words >passphrase; swarm backup --passphrase-file passphrase saved")?.ok()?;
     run_on_host(cluster, follower, "swarm leave --force")?.ok()?;
     let restore = format!("swarm restore --passphrase-file passphrase --advertise-addr {} saved", cluster.host(leader).ip());
-    run_on_host(cluster, leader, &format!("swarm leave --force; {restore}"))?.ok()?;
+    for recovery in [&format!("swarm leave --force; {restore}"), "swarm init --force-new-cluster"] {
+        let output = run_on_host(cluster, leader, recovery)?;
+        cluster.until("the refusal of the port", TIMEOUT, || root.run_at(leader, "docker service ls")?.fails_with("suspended"))?;
+        let resume = output.stderr.lines().find(|line| line.contains("swarm user resume")).with_context(|| output.to_string())?;
+        run_on_host(cluster, leader, resume)?.ok()?;
+    }
     expect_unchanged(leader)
 }

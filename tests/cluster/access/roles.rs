@@ -15,10 +15,19 @@ const ENCODED_SECRET: &str = "Y29udGVudC1vZi10aGUt";
 
 pub(super) fn viewer_and_operator_are_limited(cluster: &Cluster) -> Result<()> {
     admin(cluster, &format!("echo {SECRET} >wiki.txt"))?;
-    let service = format!("{{image: '{SLEEP}', environment: [KEY={ENV_VALUE}], secrets: [key]}}");
+    // Both paths pass a symbolic link on Debian.
+    admin(cluster, "swarm stack grant wiki --bind /etc/localtime:ro --bind /etc/os-release:ro; docker volume create wiki_foreign")?;
+    let mounts = "'data:/data:ro', '/etc/localtime:/etc/localtime:ro', '/etc/os-release:/release:ro'";
+    let service = format!("{{image: '{SLEEP}', environment: [KEY={ENV_VALUE}], secrets: [key], volumes: [{mounts}]}}");
     let deployer = User::deployer(cluster, "wiki")?;
-    deployer.deploy("wiki", &format!("services: {{web: {service}}}\nsecrets: {{key: {{file: wiki.txt}}}}"))?.ok()?;
+    deployer
+        .deploy("wiki", &format!("services: {{web: {service}}}\nsecrets: {{key: {{file: wiki.txt}}}}\nvolumes: {{data: {{}}}}"))?
+        .ok()?;
     cluster.wait_running("wiki_web", 1, TIMEOUT)?;
+    expect_output(
+        deployer.run("docker volume ls -q; swarm volume ls --format '{{.Name}} {{.Services}}'")?,
+        "wiki_data\nwiki_data wiki_web",
+    )?;
 
     let user = User::create(cluster, "ada", "--role viewer --stack wiki")?;
     let inspect = "docker service inspect wiki_web; docker inspect $(docker service ps -q wiki_web)";

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::UNIX_EPOCH;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, GoldenSet, Request, Testbed};
 use swarm_tests::TIMEOUT;
 use swarm_tests::scenario::{CheckOrder, Scenario};
@@ -34,7 +34,14 @@ fn backups_are_restored(cluster: &Cluster) -> Result<()> {
             let response = cluster.until(kind, TIMEOUT, || host.unix_request(&socket, &Request::get(&format!("/{kind}")))?.json())?;
             golden.expect_objects(kind, response, &["Version", "UpdatedAt"])?;
         }
-        for path in ["/swarm/users", "/swarm/stacks/shop/history", "/swarm/services/nightly/runs"] {
+        // The suspension of its credentials gives each user a new version.
+        let mut users: serde_json::Value = host.unix_request(&socket, &Request::get("/swarm/users"))?.json()?;
+        for (index, user) in users.as_array_mut().into_iter().flatten().enumerate() {
+            ensure!(user["Credentials"][0]["Suspended"] == true, "{user}");
+            user["Version"] = golden.extension_responses()?["/swarm/users"][index]["Version"].clone();
+        }
+        golden.expect_extension_response("/swarm/users", &users)?;
+        for path in ["/swarm/stacks/shop/history", "/swarm/services/nightly/runs"] {
             golden.expect_extension_response(path, &host.unix_request(&socket, &Request::get(path))?.json()?)?;
         }
         swarm_stdout(cluster, "leave --force")?;

@@ -14,10 +14,12 @@ mod service;
 mod sidecars;
 
 mod completion;
+mod restriction;
 
 pub use completion::complete_admin_limits;
 pub(crate) use completion::{default_cpus, default_memory, missing_constraints};
 pub use host_options::stack_host_access;
+pub use restriction::{ProxyCompiler, check_restriction};
 pub use sidecars::check_sidecar_group;
 
 use crate::{Denial, PrincipalName, StackNames, View, grants::is_stack_name};
@@ -192,10 +194,9 @@ fn check_template_access(view: &View, task: &Task) -> Result<(), Denial> {
     let summary = format!("may not enter this task of service {}", spec.service_name);
     if let Some(account) = ServiceAccount::rights(&spec.service_labels).filter(|account| !principal.rights.includes(account)) {
         let mut reason = format!("{principal} {summary}: its service account ({API_LABEL}) has more rights");
-        if let PrincipalName::User(user) = &principal.name {
-            let role = account.role.max(principal.rights.role);
-            let scope = if account.cluster { " --cluster" } else { "" };
-            reason = format!("{reason}; an admin grants them with `swarm user update {user} --role {role}{scope}`");
+        if matches!(principal.name, PrincipalName::User(_)) {
+            let advice = principal.advise_role(account.role.max(principal.rights.role), account.cluster);
+            reason = format!("{reason}; an admin grants them with {advice}");
         }
         return Err(Denial(reason));
     }

@@ -9,13 +9,14 @@ use super::{
     logging::check_log_driver,
 };
 use crate::grants::{Field, PortRange};
+use std::sync::Arc;
 use swarm_planner::Constraint;
-use swarm_state::Node;
+use swarm_state::{Network, Node, State};
 use swarm_types::{
     EndpointSpec, GenericResource, GlobalJob, GlobalService, Limits, NetworkAttachmentConfig, NetworkId, Placement, PlacementPreference,
     Platform, PortConfig, PublishMode, ReplicatedJob, ReplicatedService, ResourceRequirements, Resources, RestartCondition, RestartPolicy,
     Role, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, UpdateConfig,
-    access::{Grant, GrantKind},
+    access::{Grant, GrantKind, stack_of},
     sidecar::is_sidecar,
 };
 
@@ -90,7 +91,29 @@ pub(super) fn check_template(checker: &mut Checker<'_>, template: &TaskSpec) {
     }
     placement.iter().for_each(|placement| check_placement(checker, placement));
     networks.iter().for_each(|network| check_attachment(checker, network));
+    check_unfiltered_networks(checker, template);
     log_driver.iter().for_each(|driver| check_log_driver(checker, driver));
+}
+
+/// Reports what the node of a restricted task would reject, so that the advised grants are enough to start it.
+pub(super) fn check_unfiltered_networks(checker: &mut Checker<'_>, template: &TaskSpec) {
+    let view = checker.view;
+    let has_hostname = template.container_spec.as_ref().is_some_and(|container| !container.hostname.is_empty());
+    for NetworkAttachmentConfig { target, .. } in &template.networks {
+        let network = find_network(&view.state, target).filter(|network| view.shows_network(network) && network.spec.is_node_local());
+        if target == "host" || network.is_some_and(|network| network.spec.driver_configuration.name != "bridge") {
+            checker.require(Risk::Deployment, "Networks", GrantKind::HostAccess, "");
+        }
+        if let Some(network) = network.filter(|network| has_hostname && stack_of(&network.spec.labels) != Some(&checker.policy.name)) {
+            let message = format!("a service must have no hostname on the node-local network {} of another stack", network.spec.name);
+            checker.report(Risk::Deployment, "Hostname", message, None);
+        }
+    }
+}
+
+fn find_network<'a>(state: &'a State, target: &str) -> Option<&'a Arc<Network>> {
+    let by_id = NetworkId::parse(target).ok().and_then(|id| state.network(id));
+    by_id.or_else(|| state.network_named(target).filter(|network| network.spec.name == *target))
 }
 
 /// Aliases need no prefix, because every stack file has short ones. The nodes decide which of them resolve on a shared network.
@@ -98,8 +121,7 @@ fn check_attachment(checker: &mut Checker<'_>, NetworkAttachmentConfig { target,
     checker.check_field(Field::DRIVER_OPTS, driver_opts.is_empty());
     aliases.iter().for_each(|alias| checker.check_alias("Aliases", alias));
     let view = checker.view;
-    let by_id = NetworkId::parse(target).ok().and_then(|id| view.state.network(id));
-    let network = by_id.or_else(|| view.state.network_named(target).filter(|network| network.spec.name == *target));
+    let network = find_network(&view.state, target);
     // A task shows the names of its networks anyway.
     match (target.as_str(), network.filter(|network| matches!(checker.origin, Origin::Stored(_)) || view.shows_network(network))) {
         ("none", _) => {}

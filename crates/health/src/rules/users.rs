@@ -1,22 +1,59 @@
-//! Finds the users whose last credential expires.
+//! Finds the credentials that expire, are suspended, lack rights of their user, or have an unknown issuer.
 
 use crate::{Kind, Observations, Problem, Reference};
 use std::time::Duration;
-use swarm_types::{Finding, access::User};
+use swarm_access::credential_rights;
+use swarm_types::{
+    Finding, Timestamp,
+    access::{Credential, User},
+};
 
 /// The problem begins this long before an expiry, and at most for the last third of the validity.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);
+/// This many expiries are problems of their own, and a shared problem names this many users. The admin of a stack can create hundreds.
+const USERS_MAX: usize = 20;
 
 pub(super) fn check_credentials(&Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
-    let check = |User { id, name, credentials, .. }: &User| {
-        let last = credentials.iter().max_by_key(|credential| credential.expires_at)?;
-        let validity = last.expires_at.since(last.created_at);
-        let since = Some(last.created_at.after(validity - EXPIRY_NOTICE.min(validity / 3))).filter(|since| *since <= now)?;
-        let verb = if last.expires_at <= now { "expired" } else { "expires" };
-        let advice = format!("Issue a new one with `swarm user rotate --keep {name}`, or run `swarm user rm {name}`");
-        let finding = Finding::warning("users", format!("the credential of user {name} {verb} at {}", last.expires_at), advice);
-        let object = Reference::new(Kind::User, id.as_str(), name);
-        Some(Problem::of_finding(&finding, Some(object), since, format!("{name} needs a new credential")))
+    let mut users: Vec<_> = view.state.access().users().filter(|_| view.principal.is_cluster_admin()).map(|user| &user.api).collect();
+    users.sort_by_key(|&user| (!user.rights.cluster, user.created_at, &user.name));
+    let mut expiries = users.iter().filter_map(|user| Some((user.name.as_str(), check_expiry(user, now)?)));
+    let mut problems: Vec<_> = expiries.by_ref().take(USERS_MAX).map(|(_, problem)| problem).collect();
+    let select = |applies: &dyn Fn(&User, &Credential) -> bool| -> Vec<&str> {
+        let affected = users.iter().filter(|user| user.unexpired_credentials(now).any(|credential| applies(user, credential)));
+        affected.map(|user| user.name.as_str()).collect()
     };
-    view.state.access().users().filter(|_| view.principal.is_cluster_admin()).filter_map(|user| check(&user.api)).collect()
+    let replace = "Replace each with `swarm user rotate NAME`, or run `swarm user rm NAME`";
+    let shared = [
+        (
+            select(&|_, credential| credential.suspended),
+            "a restore or a forced cluster has suspended the credentials of",
+            "Repeat the removals, rotations and changes of rights that the state has lost. Then run `swarm user resume NAME`",
+        ),
+        (
+            select(&|user, credential| {
+                !credential.suspended && credential_rights(&view.state, user, credential).as_ref() != Ok(&user.rights)
+            }),
+            "an issuer that is removed or has fewer rights limits a credential of",
+            replace,
+        ),
+        (select(&|_, credential| !credential.origin.complete), "release 0.1 has not recorded the issuer of a credential of", replace),
+        (expiries.map(|(name, _)| name).collect(), "the last credential also expires for", replace),
+    ];
+    for (names, text, advice) in shared.into_iter().filter(|(names, ..)| !names.is_empty()) {
+        let rest = if names.len() > USERS_MAX { format!(" and {} more", names.len() - USERS_MAX) } else { String::new() };
+        let finding = Finding::warning("users", format!("{text} {}{rest}", names[..names.len().min(USERS_MAX)].join(", ")), advice);
+        problems.push(Problem::of_finding(&finding, None, now, "The credentials of some users need an admin".to_owned()));
+    }
+    problems
+}
+
+fn check_expiry(User { id, name, credentials, .. }: &User, now: Timestamp) -> Option<Problem> {
+    let last = credentials.iter().max_by_key(|credential| credential.expires_at)?;
+    let validity = last.expires_at.since(last.created_at);
+    let since = Some(last.created_at.after(validity - EXPIRY_NOTICE.min(validity / 3))).filter(|since| *since <= now)?;
+    let verb = if last.expires_at <= now { "expired" } else { "expires" };
+    let advice = format!("Issue a new one with `swarm user rotate --keep {name}`, or run `swarm user rm {name}`");
+    let finding = Finding::warning("users", format!("the credential of user {name} {verb} at {}", last.expires_at), advice);
+    let object = Reference::new(Kind::User, id.as_str(), name);
+    Some(Problem::of_finding(&finding, Some(object), since, format!("{name} needs a new credential")))
 }

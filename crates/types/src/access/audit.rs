@@ -13,6 +13,9 @@ pub struct AuditRecord {
     pub time: Timestamp,
     /// A user, `service:NAME` for a service account, `(local)` for the sockets of an agent, `(local-ui)` for their login links, or `(unknown)`.
     pub user: String,
+    /// The clients with which the user shares its space in the log, such as `admins` or `users:shop`. Release 0.1 wrote none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub group: String,
     /// The client's IP address, its uid on a local socket, or its task.
     pub address: String,
     /// For example `service.update`, `task.exec` or `login`.
@@ -27,8 +30,11 @@ pub struct AuditRecord {
 }
 
 impl AuditRecord {
-    /// Returns the name under which the limits of the log count the record. The service accounts of a stack share one, because a deployer
-    /// can create any number of them. The name of a user has no `_`.
+    /// The group of the admins of the cluster.
+    pub const ADMINS: &str = "admins";
+
+    /// Returns the name under which the limits of the log count the record within its group. The service accounts of a stack share one.
+    /// The name of a user has no `_`.
     #[must_use]
     pub fn author(&self) -> &str {
         self.user.split_once('_').map_or(&self.user, |(author, _)| author)

@@ -1,11 +1,13 @@
 //! Defines users and service accounts, with their rights and credentials.
 
-use crate::{CredentialId, Labels, Nanos, STACK_LABEL, Timestamp, UserId, Version, text_enum::text_enum};
+use crate::{CredentialId, Labels, Nanos, STACK_LABEL, Timestamp, UserId, Version, is_default, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt};
 
 /// The label of a service that gives its tasks a socket. Its value is a [`ServiceAccount`].
 pub const API_LABEL: &str = "swarm.api";
+/// Every text that advises or confirms this role includes these words.
+pub const CLUSTER_ADMIN_WARNING: &str = "an admin of the cluster is root on every host";
 
 text_enum!(
     /// Each role includes those before it.
@@ -87,6 +89,17 @@ impl Rights {
         let has_scope = self.cluster || (!other.cluster && other.stacks.is_subset(&self.stacks));
         has_scope && Right::ALL.iter().all(|right| self.has(*right) || !other.has(*right))
     }
+
+    /// Returns what both allow, or `None` if they share no stack.
+    #[must_use]
+    pub fn intersect(&self, other: &Self) -> Option<Self> {
+        let role = self.role.min(other.role);
+        let cluster = self.cluster && other.cluster;
+        let is_shared = |stack: &&String| self.covers(Some(stack)) && other.covers(Some(stack));
+        let stacks: BTreeSet<_> = self.stacks.union(&other.stacks).filter(is_shared).cloned().collect();
+        let allow = self.allow.union(&other.allow).copied().filter(|right| self.has(*right) && other.has(*right)).collect();
+        (cluster || !stacks.is_empty()).then_some(Self { role, stacks, cluster, allow })
+    }
 }
 
 /// Returns the stack that owns a service, a network, a secret or a config with these labels.
@@ -138,6 +151,27 @@ pub struct User {
     pub credentials: Vec<Credential>,
 }
 
+impl User {
+    /// Returns a warning that names those of `users` who have a credential from this one, and the `effect` of a change on it.
+    pub fn describe_dependents<'a>(&self, users: impl IntoIterator<Item = &'a Self>, effect: &str, now: Timestamp) -> Option<String> {
+        let is_issued = |credential: &Credential| credential.origin.issuers.iter().any(|issuer| issuer.id == self.id);
+        let dependents = users.into_iter().filter(|user| user.unexpired_credentials(now).any(is_issued));
+        let mut names: Vec<_> = dependents.map(|user| user.name.as_str()).collect();
+        names.sort_unstable();
+        (!names.is_empty()).then(|| {
+            format!(
+                "the credentials that user {} has issued to {} {effect}; `swarm user rotate` replaces them",
+                self.name,
+                names.join(", ")
+            )
+        })
+    }
+
+    pub fn unexpired_credentials(&self, now: Timestamp) -> impl Iterator<Item = &Credential> {
+        self.credentials.iter().filter(move |credential| credential.expires_at > now)
+    }
+}
+
 text_enum!(
     #[derive(Default)]
     CredentialKind as "kind of credential" { #[default] Certificate = "certificate", Token = "token" }
@@ -152,6 +186,29 @@ pub struct Credential {
     pub kind: CredentialKind,
     pub created_at: Timestamp,
     pub expires_at: Timestamp,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub origin: CredentialOrigin,
+    /// Set by a restore or a forced cluster, whose state may lack a revocation.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub suspended: bool,
+}
+
+/// The other users who may have a copy of a credential.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CredentialOrigin {
+    /// The issuer, and the issuers of its credential. The credential has only the rights that all of them have now.
+    pub issuers: Vec<Issuer>,
+    /// False if the chain starts at a credential of release 0.1, which recorded no issuer.
+    pub complete: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Issuer {
+    #[serde(rename = "ID")]
+    pub id: UserId,
+    pub name: String,
 }
 
 /// The body of `POST /swarm/users/create`.

@@ -13,7 +13,7 @@ use crate::api::{
 use axum::body::Body;
 use http::{Request, header::AUTHORIZATION};
 use std::{net::IpAddr, time::Duration};
-use swarm_access::{InvalidCredential, Principal};
+use swarm_access::{ClientGroup, InvalidCredential, Principal};
 use swarm_protocol::{Caller, Subject};
 use swarm_state::{BrowserSession, State};
 
@@ -37,6 +37,7 @@ pub(super) enum Peer {
 pub(super) struct Client {
     pub(super) subject: Subject,
     pub(super) principal: Principal,
+    pub(super) group: ClientGroup,
     pub(super) caller: Caller,
     /// `None` for a service account.
     pub(super) source: Option<IpAddr>,
@@ -50,7 +51,8 @@ pub(super) async fn authenticate(port: &Port, peer: &Peer, caller: &Caller, requ
         // A page without a login, or one whose session has ended, makes no failed attempt.
         if let Some(proof) = read_session(request) {
             let (session, principal) = find_session(port, *source, &proof).await?.ok_or(InvalidCredential::Session)?;
-            return Ok(Client { subject: Subject::Browser(session.id), principal, caller: caller.clone(), source: Some(*source) });
+            let group = ClientGroup::of(&context.store.state(), &principal);
+            return Ok(Client { subject: Subject::Browser(session.id), principal, group, caller: caller.clone(), source: Some(*source) });
         } else if !has_certificate && is_from_browser(request) {
             return Err(InvalidCredential::Missing.into());
         }
@@ -68,7 +70,7 @@ pub(super) async fn authenticate(port: &Port, peer: &Peer, caller: &Caller, requ
             Peer::Tls { .. } => proof.and_then(|proof| proof.subject(state)).ok_or((Subject::Anonymous, InvalidCredential::Unknown))?,
         };
         let principal = Principal::of(state, subject, crate::now()).map_err(|error| (subject, error))?;
-        Ok(Client { subject, principal, caller: caller.clone(), source })
+        Ok(Client { subject, group: ClientGroup::of(state, &principal), principal, caller: caller.clone(), source })
     };
     let failures = || source.map_or(0, |source| limits.failures.add(source, 0));
     let mut result = identify(&context.store.state());

@@ -129,13 +129,13 @@ impl Connection {
             }
         }
         let client = authenticate(&self.port, &self.peer, &caller, &mut request).await?;
-        let Client { subject, principal, .. } = &client;
+        let Client { subject, group, .. } = &client;
         let limits = &self.port.limits;
         if !self.share.initialized() {
             // A concurrent request may have set its share first.
-            drop(self.share.set(limits.reserve_connection(*subject, &principal.rights)?));
+            drop(self.share.set(limits.reserve_connection(*subject, group)?));
         }
-        let share = limits.reserve_request(*subject, &principal.rights, request.body().size_hint().exact())?;
+        let share = limits.reserve_request(*subject, group, request.body().size_hint().exact())?;
         dispatch(&self.port, client, request, OpenRequest::new(&self.signals, share)).await
     }
 }

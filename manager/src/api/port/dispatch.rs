@@ -68,7 +68,7 @@ pub(super) async fn dispatch(port: &Port, client: Client, mut request: Request<B
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     }
     let is_large = method == Method::GET && length > Some(SMALL_RESPONSE_BYTES);
-    let share = is_large.then(|| port.limits.reserve_request(client.subject, &client.principal.rights, length)).transpose()?;
+    let share = is_large.then(|| port.limits.reserve_request(client.subject, &client.group, length)).transpose()?;
     Ok(response.map(|body| open.guard_body(body, share)))
 }
 

@@ -11,11 +11,9 @@ use std::{
     sync::Mutex,
     time::Duration,
 };
+use swarm_access::ClientGroup;
 use swarm_protocol::Subject;
-use swarm_types::{
-    access::{Right, Rights},
-    limits::REQUEST_BYTES_MAX,
-};
+use swarm_types::limits::REQUEST_BYTES_MAX;
 use tokio::time::Instant;
 
 /// The limits of one credential or task. Further requests get status 429.
@@ -52,14 +50,14 @@ impl Default for Limits {
 }
 
 impl Limits {
-    pub(super) fn reserve_connection(&self, subject: Subject, rights: &Rights) -> ApiResult<Share> {
-        self.connections.reserve(subject, rights, 1).ok_or(ApiError::TooMany("open connections"))
+    pub(super) fn reserve_connection(&self, subject: Subject, group: &ClientGroup) -> ApiResult<Share> {
+        self.connections.reserve(subject, group, 1).ok_or(ApiError::TooMany("open connections"))
     }
 
     /// A body of unknown length counts as the largest that a handler buffers.
-    pub(super) fn reserve_request(&self, subject: Subject, rights: &Rights, body_bytes: Option<u64>) -> ApiResult<Share> {
+    pub(super) fn reserve_request(&self, subject: Subject, group: &ClientGroup, body_bytes: Option<u64>) -> ApiResult<Share> {
         let bytes = body_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX).min(REQUEST_BYTES_MAX);
-        self.bytes.reserve(subject, rights, OVERHEAD_BYTES + bytes).ok_or(ApiError::TooMany("unfinished requests"))
+        self.bytes.reserve(subject, group, OVERHEAD_BYTES + bytes).ok_or(ApiError::TooMany("unfinished requests"))
     }
 }
 
@@ -71,24 +69,16 @@ pub(super) fn source_of(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Clients that share a limit, because the admin or the deployer of a stack can create any number of them.
-#[derive(Clone, PartialEq, Eq, Hash)]
-enum Group {
-    ClusterAdmins,
-    Users(Option<String>),
-    Tasks(Option<String>),
-}
-
 struct TieredQuota {
     subjects: Quota<Subject>,
-    groups: Quota<Group>,
+    groups: Quota<ClientGroup>,
     /// The admins of the cluster count apart, so that they can always remove a user.
     totals: Quota<bool>,
 }
 
 /// Counts against the limits until it is dropped.
 pub(super) struct Share {
-    _reservations: (Reservation<Subject>, Reservation<Group>, Reservation<bool>),
+    _reservations: (Reservation<Subject>, Reservation<ClientGroup>, Reservation<bool>),
 }
 
 impl TieredQuota {
@@ -96,16 +86,10 @@ impl TieredQuota {
         Self { subjects: Quota::new(limit), groups: Quota::new(limit * TIER_FACTOR), totals: Quota::new(limit * TIER_FACTOR.pow(2)) }
     }
 
-    fn reserve(&self, subject: Subject, rights: &Rights, amount: usize) -> Option<Share> {
-        let is_admin = rights.has(Right::Cluster);
-        let stack = rights.stacks.first().cloned();
-        let group = match subject {
-            _ if is_admin => Group::ClusterAdmins,
-            Subject::Task(_) => Group::Tasks(stack),
-            _ => Group::Users(stack),
-        };
+    fn reserve(&self, subject: Subject, group: &ClientGroup, amount: usize) -> Option<Share> {
+        let is_admin = *group == ClientGroup::ClusterAdmins;
         let of_subject = self.subjects.reserve(subject, amount)?;
-        Some(Share { _reservations: (of_subject, self.groups.reserve(group, amount)?, self.totals.reserve(is_admin, amount)?) })
+        Some(Share { _reservations: (of_subject, self.groups.reserve(group.clone(), amount)?, self.totals.reserve(is_admin, amount)?) })
     }
 }
 
@@ -147,7 +131,6 @@ impl<K: Copy + Eq + Hash> PeriodCounter<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_access::Principal;
     use swarm_types::TaskId;
 
     #[tokio::test(start_paused = true)]
@@ -167,11 +150,11 @@ mod tests {
     fn one_stack_leaves_capacity_for_others_and_all_stacks_for_the_admins() {
         let quota = TieredQuota::new(1);
         let fill = |stack: u8| {
-            let rights = Rights { stacks: [stack.to_string()].into(), ..Rights::default() };
-            Vec::from_iter((0..10).filter_map(|n| quota.reserve(Subject::Task(TaskId::from_random([stack * 10 + n; 16])), &rights, 1)))
+            let group = ClientGroup::StackTasks(stack.to_string());
+            Vec::from_iter((0..10).filter_map(|n| quota.reserve(Subject::Task(TaskId::from_random([stack * 10 + n; 16])), &group, 1)))
         };
         let shares = [1, 2, 3, 4, 5].map(fill);
         assert_eq!(shares.each_ref().map(Vec::len), [4, 4, 4, 4, 0]);
-        assert!(quota.reserve(Subject::Local, &Principal::local().rights, 1).is_some());
+        assert!(quota.reserve(Subject::Local, &ClientGroup::ClusterAdmins, 1).is_some());
     }
 }

@@ -66,6 +66,7 @@ declare_endpoints! {
     /// - `labels`: A JSON object.
     route("POST", IMPORT_PATH, "volume.import", Right::Cluster, |call| volumes::import(call).boxed())
         => import_volume(Tar) -> 200 ImportedVolume;
+    route("GET", "/volumes", "volume.list", Right::Read, |call| volumes::list(call).boxed());
     route("POST", "/auth", "registry.login", Right::Deploy, |call| distribution::login(call).boxed());
     route("GET", "/distribution/{name}/json", "image.resolve", Right::Deploy, |call| distribution::inspect(call).boxed());
 }

@@ -96,7 +96,7 @@ pub(super) async fn login(request: PortRequest) -> ApiResult {
     let user = request.view.state.access().user(id).ok_or(InvalidCredential::Unknown)?;
     let login = request.new_record();
     record(&request.context, login).await?;
-    json(StatusCode::OK, &user.api)
+    json(StatusCode::OK, &swarm_types::access::User { rights: request.view.principal.rights.clone(), ..user.api.clone() })
 }
 
 /// Clients look up each network of a service before they create it. Admission decides whether the service may use this one.

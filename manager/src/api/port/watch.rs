@@ -17,9 +17,9 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_access::Principal;
+use swarm_access::{ClientGroup, Principal};
 use swarm_protocol::Subject;
-use swarm_types::{Timestamp, access::Rights};
+use swarm_types::Timestamp;
 use tokio::time::{Instant, MissedTickBehavior, error::Elapsed, interval_at, timeout};
 use tokio_tungstenite::tungstenite::{
     self, Message,
@@ -76,8 +76,9 @@ pub(super) async fn accept(mut call: PortRequest) -> ApiResult {
     let upgrade = WebSocketUpgrade::new(&mut call)?;
     let PortRequest { context, view, subject, limits, .. } = call;
     let principal = view.principal;
-    let memory = Arc::new(MemoryReservation { limits, subject, shares: Mutex::default() });
-    memory.grow(&principal.rights, 0)?;
+    let group = ClientGroup::of(&context.store.state(), &principal);
+    let memory = Arc::new(MemoryReservation { limits, subject, group, shares: Mutex::default() });
+    memory.grow(0)?;
     Ok(upgrade.accept(async move |socket| {
         let mut watch = Watch { context, principal, socket, memory, subscriptions: Vec::new(), snapshot: None, sent_at: Instant::now() };
         if let Err(error) = watch.serve().await {
@@ -166,8 +167,7 @@ impl Watch {
             let snapshot = Arc::clone(snapshot);
             let memory = Arc::clone(&self.memory);
             let job = run_in_turn(&self.context, &self.principal, move |context, principal| {
-                let result =
-                    subscription.refresh(context, principal, &snapshot, |bytes| memory.grow(&principal.rights, other_bytes + bytes));
+                let result = subscription.refresh(context, principal, &snapshot, |bytes| memory.grow(other_bytes + bytes));
                 (subscription, result)
             });
             let (subscription, result) = job.await?;
@@ -189,20 +189,21 @@ impl Watch {
 
 /// Counts a socket against the byte limits of its client. It never shrinks, because the buffers of the socket do not.
 struct MemoryReservation {
+    group: ClientGroup,
     limits: Arc<Limits>,
     subject: Subject,
     shares: Mutex<Vec<Share>>,
 }
 
 impl MemoryReservation {
-    fn grow(&self, rights: &Rights, result_bytes: usize) -> ApiResult<()> {
+    fn grow(&self, result_bytes: usize) -> ApiResult<()> {
         if result_bytes > RESULT_BYTES_MAX {
             return Err(ApiError::TooManyItems { items: "bytes in the summaries of a socket", limit: RESULT_BYTES_MAX });
         }
         let mut shares = self.shares.lock().expect("the lock is not poisoned");
         // The subscription and the write buffer each hold a result.
         let missing = shares.len()..=2 * result_bytes / RESERVATION_BYTES;
-        let added = missing.map(|_| self.limits.reserve_request(self.subject, rights, Some(RESERVATION_BYTES as u64)));
+        let added = missing.map(|_| self.limits.reserve_request(self.subject, &self.group, Some(RESERVATION_BYTES as u64)));
         shares.extend(added.collect::<ApiResult<Vec<_>>>()?);
         Ok(())
     }

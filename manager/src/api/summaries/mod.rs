@@ -71,5 +71,6 @@ pub(super) async fn run_in_turn<T: Send + 'static>(
 ) -> ApiResult<T> {
     let own_context = context.clone();
     let own_principal = principal.clone();
-    context.summarizer.queue.run(principal, move || work(&own_context, &own_principal)).await
+    let lane = work_queue::LaneKey::of(&context.store.state(), principal);
+    context.summarizer.queue.run(lane, move || work(&own_context, &own_principal)).await
 }

@@ -2,7 +2,8 @@
 
 use crate::api::{ApiError, status::ApiResult};
 use std::{collections::HashMap, sync::Arc, time::Duration};
-use swarm_access::{Principal, PrincipalName};
+use swarm_access::{ClientGroup, Principal};
+use swarm_state::State;
 use tokio::{sync::Mutex, time::Instant};
 
 /// A lane gets at most this fraction of the time, after its burst.
@@ -37,11 +38,14 @@ impl RateBudget {
     }
 }
 
-/// The clients of a stack share a lane, because its admin or deployer can create any number of them.
-#[derive(PartialEq, Eq, Hash)]
-enum LaneKey {
-    Client(String),
-    Stack { name: Option<String>, of_tasks: bool },
+/// The clients of a group share a lane. Each admin of the cluster has its own.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct LaneKey(ClientGroup, Option<String>);
+
+impl LaneKey {
+    pub(super) fn of(state: &State, principal: &Principal) -> Self {
+        Self(ClientGroup::of(state, principal), principal.is_cluster_admin().then(|| principal.name.to_string()))
+    }
 }
 
 /// Each lane has at most one job in the queue of the thread. The limits of the port bound the jobs that wait for a lane.
@@ -53,8 +57,8 @@ pub(super) struct WorkQueue {
 
 impl WorkQueue {
     /// A job that has started finishes and is charged, even if the future is dropped.
-    pub(super) async fn run<T: Send + 'static>(&self, principal: &Principal, work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
-        let mut budget = self.lane(principal).lock_owned().await;
+    pub(super) async fn run<T: Send + 'static>(&self, key: LaneKey, work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+        let mut budget = self.lane(key).lock_owned().await;
         budget.wait().await;
         let thread = Arc::clone(&self.thread).lock_owned().await;
         let job = crate::blocking::run(move || {
@@ -67,11 +71,7 @@ impl WorkQueue {
         job.await.map_err(|error| ApiError::Encode(error.to_string()))
     }
 
-    fn lane(&self, Principal { name, rights }: &Principal) -> Arc<Mutex<RateBudget>> {
-        let key = match rights.cluster {
-            true => LaneKey::Client(name.to_string()),
-            false => LaneKey::Stack { name: rights.stacks.first().cloned(), of_tasks: matches!(name, PrincipalName::ServiceAccount(_)) },
-        };
+    fn lane(&self, key: LaneKey) -> Arc<Mutex<RateBudget>> {
         let now = Instant::now();
         let mut lanes = self.lanes.lock().expect("the lock is not poisoned");
         lanes.retain(|_, lane| Arc::get_mut(lane).is_none_or(|unused| unused.get_mut().repaid_at > now));
@@ -86,10 +86,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_over_its_budget_delays_only_itself() {
         let queue = WorkQueue::default();
-        let [eve, ann] = ["eve", "ann"].map(|name| Principal { name: PrincipalName::User(name.into()), ..Principal::local() });
-        queue.lane(&eve).lock().await.charge(WORK_BURST * SHARE_DIVISOR + Duration::from_secs(7));
+        let [eve, ann] = ["eve", "ann"].map(|name| LaneKey(ClientGroup::ClusterUser(name.into()), None));
+        queue.lane(eve.clone()).lock().await.charge(WORK_BURST * SHARE_DIVISOR + Duration::from_secs(7));
         let start = Instant::now();
         let waited = move || start.elapsed().as_secs();
-        assert_eq!(tokio::try_join!(queue.run(&eve, waited), queue.run(&ann, waited)).unwrap(), (7, 0));
+        assert_eq!(tokio::try_join!(queue.run(eve, waited), queue.run(ann, waited)).unwrap(), (7, 0));
     }
 }

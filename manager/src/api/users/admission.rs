@@ -3,15 +3,17 @@
 use super::credentials;
 use crate::api::{
     commit::{WritePlan, require_cluster},
+    request::ApiRequest,
+    stack_policy,
     status::{ApiResult, UserError},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_access::{Denial, View};
+use swarm_access::{Denial, View, check_promotion, credential_rights, plan_origin};
 use swarm_protocol::Subject;
 use swarm_state::{Change, Cluster, Guard, Key, Object, State, User};
 use swarm_types::{
-    CredentialId, Role, StackPolicyId, Timestamp,
-    access::{Credential, CredentialRequest, GrantKind, IssuedCredential, Right, Rights, StackPolicy, UserRole},
+    CredentialId, Role, Timestamp,
+    access::{CLUSTER_ADMIN_WARNING, Credential, CredentialRequest, GrantKind, IssuedCredential, Right, Rights, UserRole},
 };
 
 const NAME_BYTES_MAX: usize = 63;
@@ -35,7 +37,12 @@ fn is_name(name: &str, punctuation: &str) -> bool {
 }
 
 /// Gives `user` the rights, and restricts the stacks of a deployer. The caller stores the user. The output is the warnings.
-pub(in crate::api) fn plan_rights(view: &View, subject: Subject, user: &mut User, rights: &Rights) -> ApiResult<WritePlan<Vec<String>>> {
+pub(in crate::api) fn plan_rights(
+    view: &View,
+    request: &ApiRequest,
+    user: &mut User,
+    rights: &Rights,
+) -> ApiResult<WritePlan<Vec<String>>> {
     let View { state, principal } = view;
     check_rights(rights)?;
     let name = &user.api.name;
@@ -43,22 +50,40 @@ pub(in crate::api) fn plan_rights(view: &View, subject: Subject, user: &mut User
         return Err(Denial(format!("{principal} cannot give rights outside of its own stacks; an admin of the cluster can")).into());
     }
     let outlives = |end| user.api.credentials.iter().any(|credential| credential.expires_at > end);
-    if !user.api.rights.includes(rights) && expiry_max(view, subject).is_some_and(outlives) {
+    if !user.api.rights.includes(rights) && expiry_max(view, request.subject).is_some_and(outlives) {
         return Err(
             Denial(format!("a credential of user {name} outlives that of {principal}; run `swarm user rotate {name}` first")).into()
         );
     }
+    let now = crate::now();
+    check_promotion(&user.api, rights, now)?;
     let is_full =
         |stack: &&String| state.access().users().filter(|user| user.api.rights.stacks.contains(*stack)).count() >= STACK_USERS_MAX;
     if let Some(stack) = rights.stacks.difference(&user.api.rights.stacks).filter(|_| !principal.is_cluster_admin()).find(is_full) {
         return Err(Denial(format!("stack {stack} has {STACK_USERS_MAX} users; only an admin of the cluster can add more")).into());
     }
-    user.api.rights = rights.clone();
     let mut plan = WritePlan { detail: describe_rights(rights), ..WritePlan::new(Vec::new(), Vec::new()) };
+    if rights.has(Right::Cluster) && !user.api.rights.has(Right::Cluster) {
+        plan.output.push(CLUSTER_ADMIN_WARNING.to_owned());
+    }
+    if !rights.includes(&user.api.rights) {
+        plan.output.extend(describe_dependents(view, user, "lose the same rights"));
+    }
+    user.api.rights = rights.clone();
+    if user.api.unexpired_credentials(now).any(|it| !it.suspended && credential_rights(state, &user.api, it).as_ref() != Ok(rights)) {
+        plan.output
+            .push(format!("a credential of user {name} has only the rights of its issuer; replace it with `swarm user rotate {name}`"));
+    }
+    let is_forced = request.query.strict_flag("force")?;
     for stack in rights.stacks.iter().filter(|_| rights.has(Right::Deploy)) {
-        restrict_stack(state, stack, &mut plan)?;
+        restrict_stack(view, stack, is_forced, &mut plan)?;
     }
     Ok(plan)
+}
+
+fn describe_dependents(View { state, principal }: &View, issuer: &User, effect: &str) -> Option<String> {
+    let visible = state.access().users().map(|user| &user.api).filter(|user| principal.rights.includes(&user.rights));
+    issuer.api.describe_dependents(visible, effect, crate::now())
 }
 
 fn check_rights(rights: &Rights) -> Result<(), UserError> {
@@ -80,14 +105,12 @@ fn describe_rights(Rights { role, stacks, cluster, allow }: &Rights) -> String {
     allow.iter().fold(format!("{role} of {scope}"), |text, right| format!("{text}, allow {right}"))
 }
 
-fn restrict_stack(state: &State, stack: &str, plan: &mut WritePlan<Vec<String>>) -> Result<(), UserError> {
-    let policy = match state.access().policy(stack) {
-        Some(policy) => StackPolicy::clone(policy),
-        None if state.access().policies().any(|other| other.name.eq_ignore_ascii_case(stack)) => {
-            return Err(UserError::StackCase(stack.to_owned()));
-        }
-        None => StackPolicy::new(StackPolicyId::from_random(rand::random()), stack),
-    };
+fn restrict_stack(view: &View, stack: &str, is_forced: bool, plan: &mut WritePlan<Vec<String>>) -> ApiResult<()> {
+    let state = &view.state;
+    if state.access().policies().any(|other| other.name != stack && other.name.eq_ignore_ascii_case(stack)) {
+        return Err(UserError::StackCase(stack.to_owned()).into());
+    }
+    let mut policy = stack_policy::stored_or_new(state, stack);
     if !policy.grants.has(GrantKind::Managers, "") && state.nodes().all(|node| node.api.spec.role == Role::Manager) {
         plan.output.push(format!("the cluster has no worker to run stack {stack}; add one, or run `swarm stack grant {stack} --managers`"));
     }
@@ -95,12 +118,10 @@ fn restrict_stack(state: &State, stack: &str, plan: &mut WritePlan<Vec<String>>)
         plan.guards.push(Guard::At(Key::StackPolicy(policy.id), policy.version));
         return Ok(());
     }
-    if state.stack_objects(stack).any(|object| object.as_service().is_some()) {
-        plan.output.push(format!(
-            "the services of stack {stack} are now isolated, and their routes need grants; `swarm stack check -c FILE {stack}` lists them"
-        ));
-    }
-    plan.changes.push(Change::update(Object::StackPolicy(Arc::new(StackPolicy { restricted: true, ..policy }))));
+    stack_policy::restrict(view, &mut policy, is_forced)
+        .map_err(|reason| Denial(format!("{reason}\n--force restricts the stack anyway")))?;
+    plan.output.extend(stack_policy::describe_isolation(state, stack));
+    plan.changes.push(Change::update(Object::StackPolicy(policy)));
     Ok(())
 }
 
@@ -124,6 +145,9 @@ pub(in crate::api) fn plan_credential(
     if view.state.api_port().is_none() {
         warnings.push("the API port is off, so the credential has no use yet; run `swarm update --api=on`".to_owned());
     }
+    if !request.keep {
+        warnings.extend(describe_dependents(view, &user, "stay valid"));
+    }
     user.api.credentials.retain(|credential| request.keep && credential.expires_at > now);
     user.digests.retain(|id, _| user.api.credentials.iter().any(|credential| credential.id == *id));
     if user.api.credentials.len() >= CREDENTIALS_MAX {
@@ -134,7 +158,15 @@ pub(in crate::api) fn plan_credential(
     if cluster.user_ca.is_none() {
         changes.push(Change::update(Object::Cluster(Arc::new(Cluster { user_ca: Some(root.clone()), ..Cluster::clone(cluster) }))));
     }
-    let credential = Credential { id: CredentialId::from_random(rand::random()), kind: request.kind, created_at: now, expires_at };
+    let origin = plan_origin(view, subject, user.api.id)?;
+    let credential = Credential {
+        id: CredentialId::from_random(rand::random()),
+        kind: request.kind,
+        created_at: now,
+        expires_at,
+        origin,
+        suspended: false,
+    };
     let credentials::CredentialMaterial { certificate, key, token, digest } = credentials::issue(&root, user.api.id, &credential)?;
     user.digests.insert(credential.id, digest);
     user.api.credentials.push(credential);

@@ -16,7 +16,7 @@ use admission::{check_name, plan_credential, plan_rights};
 use credentials::port_addresses;
 use http::StatusCode;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_access::View;
+use swarm_access::{Denial, View, users_behind};
 use swarm_state::{Change, Object, User};
 use swarm_types::{
     UserId, Version,
@@ -49,7 +49,7 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
             credentials: Vec::new(),
         };
         let mut user = User { api, digests: BTreeMap::new() };
-        let plan = plan_rights(view, request.subject, &mut user, &rights)?;
+        let plan = plan_rights(view, request, &mut user, &rights)?;
         check_name(&view.state, &name)?;
         plan_credential(view, request.subject, user, &credential, plan)
     };
@@ -84,7 +84,7 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
         if user.api.version != version {
             return Err(ApiError::OutOfSequence);
         }
-        let mut plan = plan_rights(view, request.subject, &mut user, &rights)?;
+        let mut plan = plan_rights(view, request, &mut user, &rights)?;
         user.api.updated_at = crate::now();
         plan.changes.push(Change::update(Object::User(Arc::new(user))));
         Ok(plan)
@@ -93,9 +93,28 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
     json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
 }
 
+pub(crate) async fn resume(context: &Context, request: &ApiRequest) -> ApiResult {
+    let plan_write = |view: &View| {
+        let mut user = User::clone(resolve::user(view, &request.target)?);
+        user.api.credentials.iter_mut().for_each(|credential| credential.suspended = false);
+        Ok(WritePlan::new(vec![Change::update(Object::User(Arc::new(user)))], empty(StatusCode::NO_CONTENT)))
+    };
+    commit(context, request, plan_write).await
+}
+
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |view: &View| {
-        let user = Object::User(Arc::clone(resolve::user(view, &request.target)?));
+        let user = resolve::user(view, &request.target)?;
+        let own_name = view.principal.name.to_string();
+        // The last admin with a credential may have no login on a manager.
+        if view.principal.is_cluster_admin()
+            && user.api.name != own_name
+            && users_behind(&view.state, request.subject).any(|id| id == user.api.id)
+        {
+            let reason = format!("your own access would end with its issuer {}; first run `swarm user rotate {own_name}`", user.api.name);
+            return Err(Denial(reason).into());
+        }
+        let user = Object::User(Arc::clone(user));
         Ok(WritePlan::new(vec![Change::delete(&user)], empty(StatusCode::NO_CONTENT)))
     };
     commit(context, request, plan_write).await

@@ -2,7 +2,7 @@
 
 use crate::api::{ApiError, resolve, status::ApiResult};
 use std::{cmp::Reverse, collections::BTreeMap, iter::successors, sync::Arc, time::Duration};
-use swarm_access::{Denial, Principal, PrincipalName, View};
+use swarm_access::{ClientGroup, Denial, Principal, PrincipalName, View, credential_rights, users_behind};
 use swarm_protocol::Subject;
 use swarm_state::{BrowserSession, Change, Guard, Key, Object, SessionIssuer, SessionStage, State, Table};
 use swarm_types::{BrowserSessionId, CredentialId, Timestamp, UserId, Version, access::Right};
@@ -11,7 +11,7 @@ const LINK_VALIDITY: Duration = Duration::from_secs(5 * 60);
 const SESSION_VALIDITY: Duration = Duration::from_secs(12 * 3600);
 /// A user has this many links, and as many sessions. A further one ends the oldest.
 const USER_SESSIONS_MAX: usize = 16;
-/// One batch can delete them all. A further link ends a session of the stack that has the most.
+/// One batch can delete them all. A further link ends a session of the group that has the most, and last one of the cluster's admins.
 const SESSIONS_MAX: usize = 4096;
 /// A session can request the link for another one. Each request checks the whole chain.
 const CHAIN_LENGTH_MAX: usize = 4;
@@ -28,8 +28,12 @@ pub(in crate::api) fn resolve_owner(view: &View, subject: Subject, name: &str) -
     }
     view.principal.require(Right::Users)?;
     let user = &resolve::user(view, name)?.api;
-    let last = user.credentials.iter().max_by_key(|credential| credential.expires_at).ok_or_else(|| no_credential(name))?;
-    Ok(Some((user.id, last.id)))
+    let now = crate::now();
+    let best = user.credentials.iter().max_by_key(|credential| {
+        let rights = credential_rights(&view.state, user, credential).ok().filter(|_| credential.expires_at > now);
+        (rights.map(|rights| rights == user.rights), credential.expires_at)
+    });
+    Ok(Some((user.id, best.ok_or_else(|| no_credential(name))?.id)))
 }
 
 fn no_credential(name: &str) -> Denial {
@@ -101,16 +105,10 @@ fn credentials_of(session: &BrowserSession) -> impl Iterator<Item = (UserId, Cre
 
 /// Returns guards for the users and the sessions on which the rights of a client depend.
 pub(in crate::api) fn guard_rights(state: &State, subject: Subject) -> Vec<Guard> {
-    let mut keys = Vec::new();
-    match subject {
-        Subject::User(id, _) => keys.push(Key::User(id)),
-        Subject::Browser(id) => {
-            for session in state.access().session(id).into_iter().flat_map(|session| issuer_chain(state, session)) {
-                keys.push(Key::BrowserSession(session.id));
-                keys.extend(credentials_of(session).map(|(user, _)| Key::User(user)));
-            }
-        }
-        Subject::Local | Subject::Task(_) | Subject::Anonymous => {}
+    let mut keys: Vec<_> = users_behind(state, subject).map(Key::User).collect();
+    if let Subject::Browser(id) = subject {
+        let chain = state.access().session(id).into_iter().flat_map(|session| issuer_chain(state, session));
+        keys.extend(chain.map(|session| Key::BrowserSession(session.id)));
     }
     keys.into_iter().filter_map(|key| Some(Guard::At(key, state.version(key)?))).collect()
 }
@@ -120,21 +118,28 @@ pub(in crate::api) fn plan_session(state: &State, new: BrowserSession, now: Time
     let chain: Vec<_> = issuer_chain(state, &new).map(|session| session.id).collect();
     let mut stored: Vec<_> = state.access().sessions().filter(|session| !chain.contains(&session.id)).collect();
     stored.sort_by_key(|session| Reverse(session.version));
-    let is_sibling = |session: &BrowserSession| session.stage == new.stage && session.user.unzip().0 == new.user.unzip().0;
+    // A credential that its issuer limits must not end the sessions with more rights.
+    let new_owner = Principal::of_session(state, &new, now);
+    let is_sibling = |session: &BrowserSession| {
+        session.stage == new.stage
+            && session.user.unzip().0 == new.user.unzip().0
+            && Principal::of_session(state, session, now) == new_owner
+    };
     let mut siblings = issuer_chain(state, &new).filter(|session| is_sibling(session)).count();
     let mut ended = Vec::new();
-    let mut by_stack = BTreeMap::<_, Vec<_>>::new();
+    let mut by_group = BTreeMap::<_, Vec<_>>::new();
     for session in stored {
         match Principal::of_session(state, session, now) {
-            Some(mut owner) if !is_sibling(session) || siblings < USER_SESSIONS_MAX => {
+            Some(owner) if !is_sibling(session) || siblings < USER_SESSIONS_MAX => {
                 siblings += usize::from(is_sibling(session));
-                by_stack.entry(owner.rights.stacks.pop_first()).or_default().push(session);
+                by_group.entry(ClientGroup::of(state, &owner)).or_default().push(session);
             }
             _ => ended.push(session),
         }
     }
-    if by_stack.values().map(Vec::len).sum::<usize>() + chain.len() > SESSIONS_MAX {
-        ended.extend(by_stack.into_values().max_by_key(Vec::len).and_then(|mut sessions| sessions.pop()));
+    if by_group.values().map(Vec::len).sum::<usize>() + chain.len() > SESSIONS_MAX {
+        let largest = by_group.into_iter().max_by_key(|(group, sessions)| (*group != ClientGroup::ClusterAdmins, sessions.len()));
+        ended.extend(largest.and_then(|(_, mut sessions)| sessions.pop()));
     }
     ended.into_iter().map(delete_session).chain([Change::update(Object::BrowserSession(Arc::new(new)))]).collect()
 }

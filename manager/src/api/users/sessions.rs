@@ -14,7 +14,7 @@ use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use swarm_access::{InvalidCredential, PrincipalName, View};
+use swarm_access::{ClientGroup, InvalidCredential, Principal, PrincipalName, View};
 use swarm_protocol::Subject;
 use swarm_state::{BrowserSession, Change, Cluster, Guard, Key, Object, State};
 use swarm_types::{
@@ -98,7 +98,8 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
         let cookie = new_secret::<SECRET_BYTES>()?;
         let session = redeem_link(state, &link, SessionProof::of_session(&key, &cookie).digest, now);
         let response = json(StatusCode::CREATED, &IssuedSession { key, cookie, expires_at: session.expires_at })?;
-        let record = AuditRecord { user: owner.name.to_string(), ..describe(state, request, &session) };
+        let group = ClientGroup::of(state, &owner).to_string();
+        let record = AuditRecord { user: owner.name.to_string(), group, ..describe(state, request, &session) };
         complete_plan(state, plan_session(state, session, now), Some(record), response)
     };
     let _lock = context.sessions_lock.lock().await;
@@ -112,11 +113,14 @@ pub(crate) async fn log_out(context: &Context, request: &ApiRequest) -> ApiResul
     commit(context, request, plan_write).await
 }
 
-/// Ends all links and sessions of one user.
+/// Ends all links and sessions of one user, except those with more rights than the client.
 pub(crate) async fn remove_all(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |view: &View| {
         let owner = resolve_owner(view, request.subject, request.query.get("user"))?;
-        plan_removal(&view.state, request, |session| session.user.unzip().0 == owner.unzip().0)
+        let may_end = |session: &BrowserSession| {
+            Principal::of_session(&view.state, session, crate::now()).is_none_or(|owner| view.principal.rights.includes(&owner.rights))
+        };
+        plan_removal(&view.state, request, |session| session.user.unzip().0 == owner.unzip().0 && may_end(session))
     };
     let _lock = context.sessions_lock.lock().await;
     // A deposed leader would find nothing to delete, and report success.

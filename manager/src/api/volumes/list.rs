@@ -3,7 +3,7 @@
 use super::streams;
 use crate::{
     api::{
-        Context,
+        ApiError, Context,
         request::ApiRequest,
         status::{ApiResult, json},
     },
@@ -13,16 +13,20 @@ use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_access::View;
+use swarm_access::{ClientGroup, View};
+use swarm_engine_api::Filters;
 use swarm_planner::volume_users;
+use swarm_protocol::restriction::LABEL_VOLUME_OWNER;
 use swarm_state::{CopyState, State};
-use swarm_types::{NodeId, claims::is_bind_path};
+use swarm_types::{NodeId, STACK_LABEL, claims::is_bind_path};
 use swarm_volumes::{Labels, ListedVolume, VolumeError};
 use tokio::time::{Instant, timeout_at};
 
 const CONCURRENT_NODES_MAX: usize = 128;
 /// A node with more counts as unreachable, because each row costs the manager a pass over the node's tasks.
 const VOLUMES_PER_NODE_MAX: usize = 20_000;
+/// For a client that is no admin of the cluster. Every engine matches the expressions against all its volumes.
+const FILTER_BYTES_MAX: usize = 1024;
 
 type NodeLists = BTreeMap<NodeId, Result<Vec<ListedVolume>, VolumeError>>;
 
@@ -53,8 +57,22 @@ pub(in crate::api) struct VolumeListing {
 }
 
 pub(in crate::api) async fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    let filters = request.query.get("filters");
-    let lists = ask_nodes(context, &view.state, filters, request.query.lenient_flag("size")).await?;
+    json(StatusCode::OK, &list_visible(context, view, request.query.get("filters"), request.query.lenient_flag("size")).await?)
+}
+
+/// Serves Docker's `GET /volumes`, which has each name once.
+pub(in crate::api) async fn list_as_engine(context: &Context, view: &View, filters: &str) -> ApiResult {
+    let mut listing = list_visible(context, view, filters, false).await?;
+    listing.volumes.retain(|volume| !is_bind_path(&volume.name));
+    listing.volumes.dedup_by(|a, b| a.name == b.name);
+    json(StatusCode::OK, &listing)
+}
+
+async fn list_visible(context: &Context, view: &View, filters: &str, with_sizes: bool) -> ApiResult<VolumeListing> {
+    let lists = match view.principal.is_cluster_admin() {
+        true => ask_nodes(context, &view.state, filters, with_sizes).await?,
+        false => ask_nodes_within_limits(context, view, filters).await?,
+    };
     // The engines refuse an invalid filter.
     if !filters.is_empty()
         && lists.values().all(Result::is_err)
@@ -64,15 +82,31 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest, view: 
     }
     let warnings: Vec<_> = lists.values().filter_map(|list| Some(list.as_ref().err()?.to_string())).collect();
     // Only an engine can apply the filters.
-    let mut rows = if filters.is_empty() { describe_unlisted(&view.state, &lists) } else { Vec::new() };
+    let mut rows = if filters.is_empty() { describe_unlisted(view, &lists) } else { Vec::new() };
+    let is_visible = |ListedVolume { labels, .. }: &ListedVolume| {
+        view.principal.rights.covers(labels.get(LABEL_VOLUME_OWNER).or(labels.get(STACK_LABEL)).map(String::as_str))
+    };
     for (node, list) in lists {
-        for volume in list.unwrap_or_default() {
-            rows.push(describe(&view.state, node, volume));
+        for volume in list.into_iter().flatten().filter(is_visible) {
+            rows.push(describe(view, node, volume));
             tokio::task::consume_budget().await;
         }
     }
     rows.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
-    json(StatusCode::OK, &VolumeListing { volumes: rows, warnings })
+    Ok(VolumeListing { volumes: rows, warnings })
+}
+
+/// Measures nothing, because a node would read the volumes of all stacks. The error of a node may name them too.
+async fn ask_nodes_within_limits(context: &Context, View { state, principal }: &View, filters: &str) -> ApiResult<NodeLists> {
+    if filters.len() > FILTER_BYTES_MAX {
+        return Err(ApiError::TooManyItems { items: "bytes in the filters", limit: FILTER_BYTES_MAX });
+    }
+    Filters::parse(filters, &["dangling", "driver", "label", "name"])?;
+    let quota = &context.node_access.as_ref().ok_or(ApiError::NotReady)?.volume_lists;
+    let _reservation = quota.reserve(ClientGroup::of(state, principal), 1).ok_or(ApiError::TooMany("open lists of volumes"))?;
+    let lists = ask_nodes(context, state, filters, false).await?;
+    let hide_error = |node| VolumeError::Refused(format!("node {} has not listed its volumes", state.hostname(node)));
+    Ok(lists.into_iter().map(|(node, list)| (node, list.map_err(|_| hide_error(node)))).collect())
 }
 
 pub(super) async fn ask_nodes(context: &Context, state: &State, filters: &str, with_sizes: bool) -> ApiResult<NodeLists> {
@@ -91,8 +125,9 @@ pub(super) async fn ask_nodes(context: &Context, state: &State, filters: &str, w
 }
 
 /// Returns the recorded copies that their nodes have not listed. A bind has a row only while it has a problem.
-fn describe_unlisted(state: &State, lists: &NodeLists) -> Vec<VolumeCopy> {
-    let copies = state.volumes().iter().flat_map(|record| record.copies.iter().map(|(node, copy)| (&record.name, *node, copy)));
+fn describe_unlisted(view: &View, lists: &NodeLists) -> Vec<VolumeCopy> {
+    let records = view.state.volumes().iter().filter(|record| view.principal.rights.covers(Some(&record.stack)));
+    let copies = records.flat_map(|record| record.copies.iter().map(|(node, copy)| (&record.name, *node, copy)));
     let rows = copies.filter_map(|(name, node, copy)| {
         let text = match (lists.get(&node), copy.state) {
             _ if is_bind_path(name) => copy.problem()?,
@@ -105,20 +140,24 @@ fn describe_unlisted(state: &State, lists: &NodeLists) -> Vec<VolumeCopy> {
         };
         let driver = if is_bind_path(name) { "bind" } else { "local" };
         let volume = ListedVolume { name: name.clone(), driver: driver.into(), scope: "local".into(), ..ListedVolume::default() };
-        Some(VolumeCopy { state: text, ..describe(state, node, volume) })
+        Some(VolumeCopy { state: text, ..describe(view, node, volume) })
     });
     rows.collect()
 }
 
-fn describe(state: &State, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
+fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
+    let state = &view.state;
     let ListedVolume { name, driver, scope, mountpoint, labels, bytes: size, is_staging } = volume;
     let record = state.volumes().named(&name);
     let copy = record.and_then(|record| record.copies.get(&node_id));
     let hostname = state.node(node_id).map(|node| &node.api.description.hostname).or(copy.map(|copy| &copy.hostname));
     let node = hostname.cloned().unwrap_or_default();
-    let tasks = volume_users(state, &name, node_id).filter(|task| !task.status.state.is_terminal());
+    let tasks = volume_users(state, &name, node_id).filter(|task| !task.status.state.is_terminal() && view.shows_task(task));
     let of_tasks = tasks.filter_map(|task| Some(&state.spec(task.spec)?.service_name));
-    let recorded = copy.into_iter().flat_map(|copy| copy.slots.keys()).filter(|service| state.service_named(service).is_some());
+    let recorded = copy
+        .into_iter()
+        .flat_map(|copy| copy.slots.keys())
+        .filter(|service| state.service_named(service).is_some_and(|it| view.shows_service(it)));
     let services = of_tasks.chain(recorded).cloned().collect();
     let volume_move = record.and_then(|record| state.volumes().volume_move(record.move_id?));
     let text = match copy.map(|copy| copy.state) {

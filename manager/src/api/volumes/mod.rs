@@ -1,4 +1,4 @@
-//! Serves the requests that reach the volumes on the nodes. All need an admin of the cluster.
+//! Serves the requests that reach the volumes on the nodes. All but the lists need an admin of the cluster.
 
 pub(super) mod archive;
 pub(super) mod copies;

@@ -11,7 +11,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use std::{io, time::Duration};
-use swarm_access::View;
+use swarm_access::{ClientGroup, View};
 use swarm_engine_api::percent_encode;
 use swarm_protocol::ErrorBody;
 use swarm_rpc::{exec_stream::BrokenExecs, node_stream::ByteStream};
@@ -25,6 +25,8 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 const JSON_BYTES_MAX: usize = 1 << 20;
 /// A quarter of the streams that a node serves. Further requests get status 429.
 const STACK_STREAMS_MAX: usize = 128;
+/// Each list takes a stream of every node. Further lists of a group get status 429.
+const VOLUME_LISTS_MAX: usize = 4;
 
 const JSON: &str = "application/json";
 const TAR: &str = "application/x-tar";
@@ -46,20 +48,25 @@ pub(super) async fn connect_own_node(context: &Context, view: &View) -> ApiResul
 #[derive(Clone)]
 pub(in crate::api) struct NodeAccess {
     pub(in crate::api) streams: NodeStreams,
-    /// By node and by the first stack of the client.
-    open_streams: Quota<(NodeId, Option<String>)>,
+    open_streams: Quota<(NodeId, ClientGroup)>,
+    pub(in crate::api) volume_lists: Quota<ClientGroup>,
     pub(super) broken_execs: BrokenExecs,
 }
 
 impl NodeAccess {
     pub(in crate::api) fn new(streams: NodeStreams) -> Self {
-        Self { streams, open_streams: Quota::new(STACK_STREAMS_MAX), broken_execs: BrokenExecs::default() }
+        Self {
+            streams,
+            open_streams: Quota::new(STACK_STREAMS_MAX),
+            volume_lists: Quota::new(VOLUME_LISTS_MAX),
+            broken_execs: BrokenExecs::default(),
+        }
     }
 
     /// Returns the handler for a break of the stream. It holds the reservation, because it lives as long as the node may send.
     fn reserve_stream(&self, view: &View, node: NodeId, exec: Option<String>) -> ApiResult<impl FnOnce(&io::Error) + use<>> {
-        let stack = view.principal.rights.stacks.first().cloned();
-        let reservation = self.open_streams.reserve((node, stack), 1).ok_or(ApiError::TooMany("open requests to one node"))?;
+        let group = ClientGroup::of(&view.state, &view.principal);
+        let reservation = self.open_streams.reserve((node, group), 1).ok_or(ApiError::TooMany("open requests to one node"))?;
         let broken_execs = self.broken_execs.clone();
         Ok(move |_: &io::Error| {
             drop(reservation);

@@ -1,10 +1,17 @@
-//! Serves the export and the import of volumes on the API port.
+//! Serves the list, the export and the import of volumes on the API port.
 
 use crate::api::{
     port::request::PortRequest,
     status::ApiResult,
-    volumes::archive::{self, ArchiveRequest},
+    volumes::{
+        archive::{self, ArchiveRequest},
+        list::list_as_engine,
+    },
 };
+
+pub(in crate::api::port) async fn list(PortRequest { context, view, query, .. }: PortRequest) -> ApiResult {
+    list_as_engine(&context, &view, query.get("filters")).await
+}
 
 pub(in crate::api::port) async fn export(call: PortRequest) -> ApiResult {
     archive::export(archive_request(call)).await

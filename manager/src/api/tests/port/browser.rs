@@ -177,6 +177,24 @@ async fn a_session_gains_neither_rights_nor_time() {
 }
 
 #[tokio::test]
+async fn a_session_hides_no_issuer_and_a_limited_credential_ends_no_other_session() {
+    let (world, stranger) = open_port().await;
+    issuers::set_rights(&world, "ann", of_stack("admin", "shop")).await;
+    let borrowed = stranger.log_in(&stranger.as_admin(&world).await.link("ann").await.1).await.unwrap();
+    let issued = read(borrowed.send("POST /swarm/users/ann/rotate", json!({"Keep": true})).await).await.1;
+    let limited = Browser { trust: serde_json::from_value(issued).unwrap(), ..stranger.clone() };
+    issuers::set_rights(&world, "ann", of_cluster("admin")).await;
+    let own = stranger.log_in(&local_link(&world, "ann").await).await.unwrap();
+    for _ in 0..16 {
+        assert_eq!(stranger.log_in(&limited.link("").await.1).await.unwrap().status("GET /swarm").await, 403);
+    }
+    assert_eq!(limited.status("DELETE /swarm/sessions").await, 204);
+    assert_eq!(own.status("GET /swarm").await, 200);
+    let state = world.store.state();
+    assert_eq!(state.access().audit_log().after(0).iter().filter(|it| it.user == "ann" && it.group == "admins").count(), 1);
+}
+
+#[tokio::test]
 async fn further_links_and_sessions_end_the_oldest_of_their_user() {
     let (world, stranger) = open_port().await;
     let other = stranger.log_in(&local_link(&world, "").await).await.unwrap();

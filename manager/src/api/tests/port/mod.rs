@@ -3,6 +3,7 @@
 mod alerts;
 mod browser;
 mod connections;
+mod issuers;
 mod node_reports;
 mod revocation;
 mod route_table;
@@ -95,6 +96,8 @@ struct Dialer {
 impl Dialer {
     /// Serves a free port until the test ends.
     async fn listen(world: &World) -> Self {
+        // The credentials that users issue pass the version gate.
+        world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let to = listener.local_addr().unwrap();
         let port = world.port.clone();

@@ -53,6 +53,7 @@ const EXPECTATIONS: &str = "
     POST /swarm/users/create admin 201 403
     POST /swarm/users/{id}/update admin 200 404
     POST /swarm/users/{id}/rotate admin 200 404
+    POST /swarm/users/{id}/resume root 204 403
     DELETE /swarm/users/{id} admin 204 404
     GET /swarm/stacks viewer 200 200
     GET /swarm/stacks/{id} viewer 200 404
@@ -97,7 +98,8 @@ const EXPECTATIONS: &str = "
     POST /exec/{id}/resize operator 404 404
     GET /exec/{id}/json operator 404 404
     POST /swarm/build root 503 403
-    GET /swarm/volumes root 503 403
+    GET /swarm/volumes viewer 503 503
+    GET /volumes viewer 503 503
     POST /swarm/volumes/{id}/export root 503 403
     POST /swarm/volumes/{id}/import root 503 403
     DELETE /swarm/volumes/{id} root 400 403
@@ -150,7 +152,7 @@ const UNKNOWN_ROUTES: &str = "
     POST /containers/{id}/start none 403 403
     GET /images/json none 403 403
     POST /build none 403 403
-    GET /volumes none 403 403
+    POST /volumes/create none 403 403
     POST /swarm/leave none 403 403
     PUT /services none 403 403";
 
@@ -302,7 +304,12 @@ async fn each_role_reaches_exactly_its_routes() {
                     route.starts_with("HEAD") || body.contains(if role == "none" { "ssh://" } else { "swarm user update ann" });
                 let is_expected = if own_rank >= rank(role) { got == status } else { got == 403 && has_advice };
                 let leaks = |text, role| body.contains(text) && own_rank < rank(role);
-                if !is_expected || leaks(PRIVATE_VALUE, "deployer") || leaks("worker-token", "root") {
+                let advises_root = body.contains("--role admin --cluster") || (user.user.rights.cluster && body.contains("--role admin"));
+                if !is_expected
+                    || (advises_root && !body.contains("root on every host"))
+                    || leaks(PRIVATE_VALUE, "deployer")
+                    || leaks("worker-token", "root")
+                {
                     mistakes.push(format!("{rights} {route}: {got} {body}"));
                 }
             }

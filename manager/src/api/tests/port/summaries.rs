@@ -103,6 +103,7 @@ async fn another_stack_changes_no_summary() {
     world.worker(2, "w1").await;
     deploy(&world, "blog", 1).await;
     let mut viewer = Watcher::as_viewer(&world).await;
+    world.post("/swarm/stacks/blog/update", &json!({"Grant": [{"Kind": "host", "Value": "blog.test"}]})).await;
     let mut eve = Watcher::open(&world, &create_user(&world, "eve", of_stack("admin", "blog"), "token").await).await.unwrap();
     let mut before = Vec::new();
     for query in all_queries("shop", 2) {

@@ -35,7 +35,7 @@ async fn a_deployer_restricts_its_stack_with_warnings_and_its_token_is_not_store
     create_user(&world, "ann", of_stack("operator", "shop"), "token").await;
     assert_eq!(world.store.state().access().policy("shop"), None);
     let issued = create_user(&world, "ci", of_stack("deployer", "shop"), "token").await;
-    for text in ["swarm stack grant shop --managers", "now isolated", "--api=on"] {
+    for text in ["swarm stack grant shop --managers", "now restricted", "--api=on"] {
         assert!(issued.warnings.concat().contains(text), "{text}");
     }
     assert_eq!(issued.addresses, ["10.0.0.1:2376"]);
@@ -67,5 +67,39 @@ async fn the_admin_of_a_stack_gains_neither_rights_nor_time() {
     for line in ["POST /swarm/users/create", "POST /swarm/users/ann/rotate"] {
         let (_, issued) = dialer.call(&admin, line, json!({"Name": "new", "Rights": of_stack("admin", "shop")})).await;
         assert_eq!(issued["ExpiresAt"], json!(admin.expires_at));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_users_of_a_stack_share_the_limits_of_the_audit_log_and_of_problems() {
+    let world = World::new();
+    for number in 0..=30 {
+        let user = create_user(&world, &format!("u{number}"), of_stack("viewer", if number < 30 { "shop" } else { "blog" }), "token").await;
+        let subject = Subject::User(user.user.id, user.user.credentials[0].id).to_header();
+        for _ in 0..5 {
+            let request = Request::get("/swarm").header(swarm_protocol::headers::SUBJECT, &subject);
+            assert_eq!(world.send(request.body(Body::empty()).unwrap()).await.status(), 403);
+        }
+        expire(&world, &user.user.name).await;
+    }
+    let state = world.store.state();
+    let count = |group| state.access().audit_log().after(0).iter().filter(|record| record.group == group).count();
+    assert_eq!(["users:shop", "users:blog"].map(count), [120, 5]);
+    assert_eq!(issuers::problems(&world).len(), 21);
+}
+
+#[tokio::test]
+async fn further_stacks_give_service_accounts_no_further_share() {
+    let world = World::new();
+    world.worker(2, "w1").await;
+    let dialer = Dialer::listen(&world).await;
+    let deployer = create_user(&world, "ci", of_cluster("deployer"), "token").await;
+    create_user(&world, "ann", of_stack("viewer", "shop"), "token").await;
+    for (number, stack, group) in [(1, "a", "tasks"), (2, "b", "tasks"), (3, "shop", "tasks:shop")] {
+        let service = with(spec(&format!("{stack}_bot")), "/Labels", json!({"com.docker.stack.namespace": stack, "swarm.api": "viewer"}));
+        let (_, created) =
+            dialer.call(&deployer, "POST /services/create", with(service, "/TaskTemplate/Networks", json!([{"Target": "none"}]))).await;
+        let task = world.task(number, created["ID"].as_str().unwrap().parse().unwrap(), 1, Some(2)).await;
+        assert_eq!(crate::api::audit::new_record(&world.store.state(), Subject::Task(task), &Caller::new("test"), "").group, group);
     }
 }

@@ -11,6 +11,7 @@ mod plans;
 mod policies;
 mod quotas;
 mod registries;
+mod restriction;
 mod routes;
 mod rules;
 mod schedules;
@@ -47,7 +48,14 @@ impl Client {
         let id = UserId::from_random(rand::random());
         let now = crate::now();
         let expires_at = now.after(std::time::Duration::from_secs(86_400));
-        let credential = Credential { id: CredentialId::from_random([1; 16]), kind: CredentialKind::Token, created_at: now, expires_at };
+        let credential = Credential {
+            id: CredentialId::from_random([1; 16]),
+            kind: CredentialKind::Token,
+            created_at: now,
+            expires_at,
+            origin: Default::default(),
+            suspended: false,
+        };
         let subject = Subject::User(id, credential.id);
         let rights = Rights { role, stacks: stack.map(str::to_owned).into_iter().collect(), cluster: stack.is_none(), ..Rights::default() };
         let name = format!("{}-{role}", stack.unwrap_or("cluster"));

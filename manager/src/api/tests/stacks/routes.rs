@@ -17,12 +17,12 @@ async fn turn_proxy_on(world: &World) {
 }
 
 /// The router and the load balancer have the name `web`. The keys of `labels` start after `traefik.http.`.
-fn routed(name: &str, rule: &str, labels: &[(&str, &str)]) -> Value {
+pub(super) fn routed(name: &str, rule: &str, labels: &[(&str, &str)]) -> Value {
     let own = [("routers.web.rule", rule), ("routers.web.tls", "true"), ("services.web.loadbalancer.server.port", "80")];
     own.iter().chain(labels).fold(service(name), |spec, (key, value)| with(spec, &format!("/Labels/traefik.http.{key}"), json!(value)))
 }
 
-fn route_of(world: &World, service: &str) -> Option<Route> {
+pub(super) fn route_of(world: &World, service: &str) -> Option<Route> {
     crate::routes::compile_routes(&world.store.state()).routes.into_iter().find(|route| route.service_name == service)
 }
 
@@ -88,7 +88,7 @@ async fn stored_routes_follow_the_restriction_and_the_grants() {
         ("routers.web.tls.domains[0].main", "c.test"),
     ];
     allowed(world.post("/services/create", &routed("shop_x", "Host(`b.test`) || Path(`/a`)", &labels)).await);
-    allowed(deployer.post("/secrets/create", &named("shop_key")).await);
+    allowed(world.post("/swarm/users/create?force=1", &json!({"Name": "ci", "Rights": {"Role": "deployer", "Stacks": ["shop"]}})).await);
     let route = route_of(&world, "shop_x").unwrap();
     assert_eq!(route.certificate_names(), ["shop.test"]);
     assert!(route.closed.unwrap().contains("--forwardauth http://sso.test/"));

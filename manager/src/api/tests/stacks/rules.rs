@@ -95,7 +95,7 @@ rows! {
         ["/TaskTemplate/Networks", [{"Target": "none"}], FREE],
         ["/TaskTemplate/Networks", [{"Target": "ingress"}], NEVER],
         ["/TaskTemplate/Networks", [], "--network bridge"],
-        ["/TaskTemplate/Networks", [{"Target": "host"}], "--network host"],
+        ["/TaskTemplate/Networks", [{"Target": "host"}], "--network host --host-access"],
         ["/TaskTemplate/Networks", [{"Target": "bank_net"}], "--network bank_net"],
         ["/TaskTemplate/Networks", [{"Target": "shop_net", "DriverOpts": {"a": "b"}}], "--field Networks.DriverOpts"],
     ]

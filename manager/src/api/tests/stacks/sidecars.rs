@@ -81,6 +81,7 @@ async fn a_deployer_shares_no_namespace_with_a_service_beyond_the_grants() {
         denied(deployer.create(&spec).await, "exceeds the grants of the stack");
     }
     denied(deployer.update("shop_audit", "", |_| sidecar("shop_audit", "db")).await, "exceeds the grants of the stack");
+    grant(&world, "--host-access").await;
     allowed(deployer.create(&sidecar("shop_early", "web")).await);
     denied(admin.create(&with_bind(service("shop_web"))).await, "cannot be a sidecar or have one");
     grant(&world, "--bind /srv/shop").await;

@@ -1,0 +1,57 @@
+//! Groups the clients that share a limit.
+
+use crate::{Principal, PrincipalName};
+use std::fmt;
+use swarm_state::State;
+use swarm_types::access::{AuditRecord, stack_of};
+
+/// The key of every limit that protects clients from each other.
+///
+/// Invariant: only an admin of the cluster adds a group. The admin of a stack can multiply users, a deployer service accounts, and a
+/// deployer of the cluster stacks.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ClientGroup {
+    ClusterAdmins,
+    /// Another user with a role for the whole cluster.
+    ClusterUser(String),
+    /// The users whose first stack this is.
+    StackUsers(String),
+    /// The service accounts that run in this stack, whatever their scope. Empty for the services without a stack.
+    StackTasks(String),
+    /// The service accounts of the restricted stacks that have no user, grant or quota.
+    OtherTasks,
+}
+
+impl ClientGroup {
+    #[must_use]
+    pub fn of(state: &State, principal: &Principal) -> Self {
+        match (&principal.name, principal.rights.stacks.first()) {
+            _ if principal.is_cluster_admin() => Self::ClusterAdmins,
+            (PrincipalName::ServiceAccount(service), _) => Self::of_service(state, service).unwrap_or(Self::OtherTasks),
+            (_, Some(stack)) => Self::StackUsers(stack.clone()),
+            (name, None) => Self::ClusterUser(name.to_string()),
+        }
+    }
+
+    fn of_service(state: &State, name: &str) -> Option<Self> {
+        let labels = &state.service_named(name)?.current.spec.labels;
+        let stack = stack_of(labels).unwrap_or_default();
+        let is_named_by_admin =
+            state.access().restriction(labels).is_none_or(|policy| !policy.grants.0.is_empty() || !policy.quota.is_empty())
+                || state.access().users().any(|user| user.api.rights.stacks.contains(stack));
+        is_named_by_admin.then(|| Self::StackTasks(stack.to_owned()))
+    }
+}
+
+/// Writes the name for the audit log.
+impl fmt::Display for ClientGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ClusterAdmins => f.write_str(AuditRecord::ADMINS),
+            Self::ClusterUser(name) => write!(f, "user:{name}"),
+            Self::StackUsers(stack) => write!(f, "users:{stack}"),
+            Self::StackTasks(stack) => write!(f, "tasks:{stack}"),
+            Self::OtherTasks => f.write_str("tasks"),
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Records the issuers of a credential, and suspends the credentials of a state that may be outdated.
+//!
+//! An issuer sees the credential and may keep a copy. So may the issuer of the issuer's own credential, who can act in its name.
+
+use crate::{Denial, View, principal::session_issuer};
+use std::sync::Arc;
+use swarm_protocol::Subject;
+use swarm_state::{Change, Object, State};
+use swarm_types::{
+    Timestamp, UserId,
+    access::{Credential, CredentialOrigin, Issuer, Rights, User},
+};
+
+/// Each request looks up all issuers.
+const ISSUERS_MAX: usize = 8;
+
+/// Returns the origin of a credential that the client issues to `holder`.
+///
+/// An admin of the cluster starts a new chain, because it can also use the socket of a manager.
+pub fn plan_origin(View { state, principal }: &View, subject: Subject, holder: UserId) -> Result<CredentialOrigin, Denial> {
+    let mut origin = CredentialOrigin { issuers: Vec::new(), complete: true };
+    for (user, credential) in credentials_behind(state, subject) {
+        let mut issuers = vec![Issuer { id: user.id, name: user.name.clone() }];
+        if !principal.is_cluster_admin() {
+            issuers.extend_from_slice(&credential.origin.issuers);
+            origin.complete &= credential.origin.complete;
+        }
+        issuers.retain(|issuer| issuer.id != holder && !origin.issuers.contains(issuer));
+        origin.issuers.extend(issuers);
+    }
+    if origin.issuers.len() > ISSUERS_MAX {
+        return Err(Denial(format!(
+            "the credential would have a chain of more than {ISSUERS_MAX} issuers; an admin of the cluster can issue it"
+        )));
+    }
+    Ok(origin)
+}
+
+/// Returns the users on whose rights those of a client depend.
+pub fn users_behind(state: &State, subject: Subject) -> impl Iterator<Item = UserId> {
+    let credentials = credentials_behind(state, subject).into_iter();
+    credentials.flat_map(|(user, credential)| credential.origin.issuers.iter().map(|issuer| issuer.id).chain([user.id]))
+}
+
+/// A session also rests on the client that has requested its link.
+fn credentials_behind(state: &State, subject: Subject) -> Vec<(&User, &Credential)> {
+    match subject {
+        Subject::User(user, id) => {
+            let user = state.access().user(user).map(|user| &user.api);
+            Vec::from_iter(user.and_then(|user| Some((user, user.credentials.iter().find(|credential| credential.id == id)?))))
+        }
+        Subject::Browser(id) => {
+            let Some(session) = state.access().session(id) else { return Vec::new() };
+            let own = session.user.map_or(Subject::Local, |(user, credential)| Subject::User(user, credential));
+            [own, session_issuer(session)].into_iter().flat_map(|subject| credentials_behind(state, subject)).collect()
+        }
+        Subject::Local | Subject::Task(_) | Subject::Anonymous => Vec::new(),
+    }
+}
+
+/// Refuses the rights that the unknown issuer of a credential may lack. That issuer was at least an admin of the user's stacks.
+pub fn check_promotion(user: &User, rights: &Rights, now: Timestamp) -> Result<(), Denial> {
+    let may_exceed = !user.rights.includes(rights) && (rights.cluster || !rights.stacks.is_subset(&user.rights.stacks));
+    if may_exceed && user.unexpired_credentials(now).any(|credential| !credential.origin.complete) {
+        let name = &user.name;
+        return Err(Denial(format!(
+            "release 0.1 has not recorded the issuer of a credential of user {name}, who would gain these rights too; \
+             an admin of the cluster first replaces it with `swarm user rotate {name}`"
+        )));
+    }
+    Ok(())
+}
+
+/// Suspends all credentials, and ends all login links and sessions. A restored or forced state may lack their revocation.
+#[must_use]
+pub fn plan_suspension(state: &State) -> Vec<Change> {
+    let active = state.access().users().filter(|user| user.api.credentials.iter().any(|credential| !credential.suspended));
+    let users = active.cloned().map(|mut user| {
+        Arc::make_mut(&mut user).api.credentials.iter_mut().for_each(|credential| credential.suspended = true);
+        Change::update(Object::User(user))
+    });
+    users.chain(state.access().sessions().map(|session| Change::delete(&Object::BrowserSession(Arc::clone(session))))).collect()
+}
