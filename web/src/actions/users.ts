@@ -1,4 +1,4 @@
-import { connection } from "../api/connection.svelte";
+import { can, connection } from "../api/connection.svelte";
 import { call } from "../api/http";
 import type { Rights, User } from "../api/schema";
 import type { Action, Field } from "./action.svelte";
@@ -11,10 +11,13 @@ const ROLES: Record<Rights["Role"], string> = {
   admin: "An admin deploys, manages users and reads the audit log.",
 };
 
+const FORCE = "Restrict the stack anyway";
+
 function rightsFields(): Record<string, Field> {
   return {
     role: { label: "Role", value: "viewer", options: Object.keys(ROLES) },
     stacks: { label: "Stacks", placeholder: connection.session?.Rights.Cluster ? "shop, blog, or * for the whole cluster" : "shop, blog" },
+    ...(can("cluster") && { conflict: { label: "If running services lack grants", value: "Refuse", options: ["Refuse", FORCE] } }),
   };
 }
 
@@ -23,7 +26,8 @@ export function createUser(): Action {
     title: "New user",
     verb: "Create",
     fields: { name: { label: "Name" }, ...rightsFields() },
-    preview({ name, role, stacks }) {
+    preview({ name, role, stacks, conflict }) {
+      const force = conflict === FORCE;
       const Cluster = stacks === "*";
       const rights: Rights = {
         Role: role as Rights["Role"],
@@ -41,11 +45,19 @@ export function createUser(): Action {
         changes: [{ name: "User", to: name }],
         effect: ROLES[rights.Role],
         warning: warnings.filter(Boolean).join(" "),
-        command: command("user create", name, "--role", role, Cluster ? "--cluster" : flags("--stack", ...rights.Stacks), "--token"),
+        command: command(
+          "user create",
+          name,
+          "--role",
+          role,
+          Cluster ? "--cluster" : flags("--stack", ...rights.Stacks),
+          force ? "--force" : [],
+          "--token",
+        ),
         async apply() {
           const body = { Name: name, Rights: rights, Credential: { Kind: "token" } } as const;
-          const { Token, Warnings } = await call("post", "/swarm/users/create", { body });
-          return { Warnings, output: { label: "This token for the API is valid for 90 days, and is shown only once:", text: Token } };
+          const { Token, Warnings } = await call("post", "/swarm/users/create", { body, query: { force } });
+          return { Warnings, output: { label: "This token for the API is valid for up to 90 days, and is shown only once:", text: Token } };
         },
       };
     },
@@ -67,6 +79,19 @@ export function createLoginLink({ Name }: User): Action {
   };
 }
 
+export function resumeUser({ ID, Name }: User): Action {
+  return {
+    title: `Resume ${Name}`,
+    verb: "Resume",
+    preview: () => ({
+      effect: "The credentials that a restore or a forced cluster has suspended work again.",
+      warning: "The state may lack a later removal, rotation or change of rights of this user. Repeat that first.",
+      command: command("user resume", Name),
+      apply: () => call("post", "/swarm/users/{id}/resume", { id: ID }),
+    }),
+  };
+}
+
 export function removeUser({ ID, Name }: User): Action {
   return {
     title: `Remove ${Name}`,
@@ -74,7 +99,8 @@ export function removeUser({ ID, Name }: User): Action {
     isDestructive: true,
     preview: () => ({
       changes: [{ name: "User", from: Name }],
-      effect: "The credentials, sessions and open terminals of this user end at once. Services stay.",
+      effect:
+        "The credentials, sessions and open terminals of this user end at once, and so do the credentials that it has issued. Services stay.",
       warning: Name === connection.session?.User ? "This is your own user." : "",
       command: command("user rm", Name),
       apply: () => call("delete", "/swarm/users/{id}", { id: ID }),

@@ -1,7 +1,7 @@
 <script lang="ts">
   import Trash from "@lucide/svelte/icons/trash-2";
   import { openAction } from "../actions/action.svelte";
-  import { createLoginLink, createUser, removeUser } from "../actions/users";
+  import { createLoginLink, createUser, removeUser, resumeUser } from "../actions/users";
   import { can, live } from "../api/connection.svelte";
   import Heading from "../components/Heading.svelte";
   import Table, { tableParams } from "../components/Table.svelte";
@@ -29,12 +29,18 @@
             >{/each}{/if}</td
       >
       <td
-        >{#each user.Credentials as { Kind, ExpiresAt }}<p>
+        >{#each user.Credentials as { Kind, ExpiresAt, Origin, Suspended }}<p>
             {capitalize(Kind)} <span class="muted">expires</span>
             <Time time={ExpiresAt} />
+            {#if Suspended}<strong>Suspended</strong>{/if}
+            {#if Origin?.Issuers.length}<small>within the rights of {Origin.Issuers.map(({ Name }) => Name).join(", ")}</small>{/if}
+            {#if !Origin?.Complete}<small>unknown issuer</small>{/if}
           </p>{/each}</td
       >
       <td class="actions">
+        {#if can("cluster") && user.Credentials.some(({ Suspended }) => Suspended)}
+          <button class="button" onclick={() => openAction(resumeUser(user))}>Resume</button>
+        {/if}
         <button class="button" onclick={() => openAction(createLoginLink(user))}>Login link</button>
         <button class="icon" title="Remove {user.Name}" onclick={() => openAction(removeUser(user))}><Trash /></button>
       </td>
