@@ -1,6 +1,7 @@
 //! Decodes YAML as the docker CLI does: its text encodings, its choice of the document, and its aliases.
 
 use crate::budget::{Budget, VALUE_COST, text_cost};
+use crate::lenient_syntax::{new_parser, to_strict_yaml};
 use crate::node::scalar;
 use crate::plain_scalar;
 use granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag};
@@ -28,7 +29,8 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
 
 /// Returns the first document, and whether a later one has content.
 pub(crate) fn first_document(text: &str, budget: Budget<'_>) -> Result<(Value, bool), ScanError> {
-    let mut decoder = ValueDecoder::new(text, budget);
+    let text = to_strict_yaml(text, budget);
+    let mut decoder = ValueDecoder::new(&text, budget);
     let first = decoder.next_value(0)?;
     let mut others = std::iter::from_fn(|| decoder.next_value(0).transpose());
     Ok((first.unwrap_or_default(), others.any(|document| !matches!(document, Ok(Value::Null)))))
@@ -36,7 +38,8 @@ pub(crate) fn first_document(text: &str, budget: Budget<'_>) -> Result<(Value, b
 
 /// Returns the first document. Each scalar is a string that carries its line, for [`split_mark`].
 pub(crate) fn marked_document(text: &str, budget: Budget<'_>) -> Option<Value> {
-    ValueDecoder { marks_lines: true, ..ValueDecoder::new(text, budget) }.next_value(0).ok()?
+    let text = to_strict_yaml(text, budget);
+    ValueDecoder { marks_lines: true, ..ValueDecoder::new(&text, budget) }.next_value(0).ok()?
 }
 
 pub(crate) fn split_mark(value: &Value) -> Option<(&str, usize)> {
@@ -60,10 +63,8 @@ struct ValueDecoder<'a> {
 
 impl<'a> ValueDecoder<'a> {
     fn new(text: &'a str, budget: Budget<'a>) -> Self {
-        // Docker's parser descends from libyaml, and these options select its behaviour.
-        let options = granit_parser::options! { block_scalar_eof_without_line_feed: true, bom_inside_document_as_content: true };
         Self {
-            parser: Parser::new_from_str_with_options(text.trim_start_matches('\u{feff}'), options),
+            parser: new_parser(text),
             events: Vec::new(),
             event_index: 0,
             anchors: BTreeMap::new(),

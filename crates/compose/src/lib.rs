@@ -14,6 +14,7 @@ mod budget;
 mod decode;
 pub mod env_file;
 mod error;
+mod lenient_syntax;
 mod load;
 mod node;
 mod options;

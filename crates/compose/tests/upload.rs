@@ -33,6 +33,7 @@ const WEB: &str = "services:\n  web:\n    image: web\n";
 fn each_error_and_warning_has_its_line() {
     for (is_error, rest) in [
         (true, "    user: a: b # here"),
+        (true, "    command: [a]\n\tuser: a # here"),
         (true, "    imagee: x # here"),
         (true, "servces: {} # here"),
         (true, "version: '2' # here"),
@@ -111,6 +112,7 @@ fn a_small_file_cannot_ask_for_much_work() {
         "    ports: [1-65535]".to_owned(),
         "    ports: [{target: 1, published: 1-65535}]".to_owned(),
         format!("    labels: {{{}: a}}", "k".repeat(600)),
+        format!("    command: [{}]\n{}", list(100, "-"), "#".repeat(1 << 18)),
         "#".repeat(1 << 20),
     ] {
         let error =
