@@ -2,7 +2,7 @@
 
 use crate::{
     Admission, Denial, View,
-    user_data::{check_canary_quota, describe_excess, with_versions},
+    user_data::{check_canary_quota, describe_excess},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::is_desired;
@@ -47,7 +47,7 @@ pub fn check_payload_canaries(View { state, .. }: &View, id: PayloadId) -> Resul
     state.services().filter(|service| follows(&service.current.spec)).try_for_each(|service| {
         let mut versions = service.current.payload_versions.clone();
         versions.insert(id.to_string(), u64::MAX);
-        check_canary_quota(state, with_versions(service, versions))
+        check_canary_quota(state, service, versions)
     })
 }
 

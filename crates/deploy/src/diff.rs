@@ -37,11 +37,13 @@ pub fn diff_services(view: &View, old: VersionedSpec<'_>, new: VersionedSpec<'_>
 }
 
 /// The fields that give a task no access. A field that this list lacks is shown, so a new one cannot hide.
-const ROUTINE_FIELDS: [&str; 6] = [
+const ROUTINE_FIELDS: [&str; 8] = [
     "Mode",
     "UpdateConfig",
     "RollbackConfig",
     "TaskTemplate.RestartPolicy",
+    "TaskTemplate.Runtime",
+    "TaskTemplate.ContainerSpec.Isolation",
     "TaskTemplate.Resources.Limits",
     "TaskTemplate.Placement.Platforms",
 ];

@@ -6,7 +6,8 @@ use swarm_access::{
     Denial, ProxyCompiler, View, check_budget, check_quota, check_restriction, check_stack_names, user_data::check_service_change,
 };
 use swarm_pki::ServerCertificate;
-use swarm_state::{Batch, Change, Guard, Key, Object, State};
+use swarm_planner::is_same_spec;
+use swarm_state::{Batch, Change, Guard, Key, Object, Service, State};
 use swarm_types::{
     Actor, Labels, StackPolicyId,
     access::{StackPolicy, stack_of},
@@ -56,6 +57,14 @@ fn enforce_limits(view: &View, others: &State, changes: &mut Vec<Change>, only_s
     let (mut objects, stacks): (Vec<_>, Vec<_>) = written.unzip();
     let Some(&stack) = stacks.first() else { return Ok(None) };
     objects.retain(|object| object.stack().unwrap_or_default() == stack);
+    // The ceilings and the budgets also bind an admin who restores or edits the spec of a deployer.
+    let is_restored = |new: &&Arc<Service>| {
+        new.current.limited_author.is_some()
+            && view.state.service(new.id).is_none_or(|old| !is_same_spec(&old.current.spec, &new.current.spec))
+    };
+    let restored = objects.iter().filter_map(|object| object.as_service()).filter(|_| view.principal.is_cluster_admin()).find(is_restored);
+    let limited = restored.map(|service| View::of_controller(view.state.clone(), &service.current.spec.labels));
+    let view = limited.as_ref().unwrap_or(view);
     let is_admin = view.principal.is_cluster_admin();
     let is_stored = view.state.access().policy(stack).is_some();
     if is_admin && !is_stored {

@@ -4,7 +4,7 @@ use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{api::enforce_stack_policy, store::ProposeError};
 use futures_util::{StreamExt as _, stream};
 use std::time::Duration;
-use swarm_access::{View, user_data::has_user_data};
+use swarm_access::{View, user_data::needs_admission};
 use swarm_planner::{PayloadPlan, plan_payloads};
 use swarm_state::{Change, Event, Key, State};
 use swarm_types::Timestamp;
@@ -40,14 +40,14 @@ impl Controller for Payloads {
     }
 }
 
-/// Leaves out each update with user data that the policy of its stack refuses. The check `grants` of the doctor reports those.
+/// Leaves out each update that the policy of its stack refuses. The check `grants` of the doctor reports those.
 pub(crate) fn plan_admitted(state: &State, now: Timestamp) -> PayloadPlan {
     let mut plan = plan_payloads(state, now, &mut rand::random::<[u8; 16]>);
     let planned = plan.batches.len();
     plan.batches.retain_mut(|batch| {
         let written =
             batch.changes.iter().find_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
-        let Some(service) = written.filter(|service| has_user_data(state, &service.current)) else { return true };
+        let Some(service) = written.filter(|service| needs_admission(state, &service.current)) else { return true };
         let view = View::of_controller(state.clone(), &service.current.spec.labels);
         enforce_stack_policy(&view, &mut batch.changes, true).map(|guard| batch.guards.extend(guard)).is_ok()
     });

@@ -8,13 +8,13 @@ mod authors;
 
 pub use authors::{attribute_payload_version, attribute_update, complete_placement, describe_takeover};
 
-use crate::{Admission, Denial, Principal, View, check_quota, check_sidecar_group};
-use std::sync::Arc;
+use crate::{Admission, Denial, Principal, View, check_budget, check_quota, check_sidecar_group};
 use swarm_planner::{SpecAdmission, due_payload_versions, is_same_spec, job_size, update_service_with};
-use swarm_state::{Change, Service, State, StoredSpec};
+use swarm_state::{Batch, Key, Service, State, StoredSpec};
 use swarm_types::{
-    PayloadVersionId, ServiceSpec, Timestamp,
+    Actor, PayloadVersionId, ServiceSpec, Timestamp,
     access::{Grants, stack_of},
+    canary::CanaryPolicy,
     deploy::PayloadVersions,
 };
 
@@ -50,32 +50,38 @@ pub fn check_service_change(state: &State, old: Option<&Service>, new: &Service)
 /// Says why the service does not grow, or does not follow a new version.
 pub fn check_stored_service(state: &State, service: &Service) -> Result<(), Denial> {
     check_user_data(state, &service.current)?;
-    let Some(updated) = due_payload_versions(state, service).map(|versions| with_versions(service, versions)) else { return Ok(()) };
-    check_user_data(state, &updated.current)?;
-    if has_user_data(state, &updated.current) { check_canary_quota(state, updated) } else { Ok(()) }
+    let Some(payload_versions) = due_payload_versions(state, service) else { return Ok(()) };
+    let due = StoredSpec { payload_versions, ..service.current.clone() };
+    check_user_data(state, &due)?;
+    if needs_admission(state, &due) { check_canary_quota(state, service, due.payload_versions) } else { Ok(()) }
 }
 
+/// Whether the policy binds the leader when it gives new versions to a service. A deployer also sets the count of an admin's service.
 #[must_use]
-pub fn has_user_data(state: &State, stored: &StoredSpec) -> bool {
+pub fn needs_admission(state: &State, stored: &StoredSpec) -> bool {
+    state.access().restriction(&stored.spec.labels).is_some() || has_user_data(state, stored)
+}
+
+fn has_user_data(state: &State, stored: &StoredSpec) -> bool {
     stored.limited_author.is_some() || user_payloads(state, &stored.spec, &stored.payload_versions).next().is_some()
 }
 
-/// Returns the service as it would be after following these versions.
-pub(crate) fn with_versions(service: &Service, versions: PayloadVersions) -> Arc<Service> {
-    let changes = update_service_with(service, ServiceSpec::clone(&service.current.spec), versions, Timestamp::default(), &mut || [0; 16]);
-    let written = changes.iter().find_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
-    Arc::clone(written.expect("an update writes its service"))
-}
-
-/// A new version takes from the quota only by the canary that it starts.
-pub(crate) fn check_canary_quota(state: &State, updated: Arc<Service>) -> Result<(), Denial> {
-    let Some(policy) = updated.canary.and(stack_of(&updated.current.spec.labels)).and_then(|stack| state.access().policy(stack)) else {
-        return Ok(());
-    };
-    let view = View::of_controller(state.clone(), &updated.current.spec.labels);
-    let name = updated.current.spec.name.clone();
-    let result = check_quota(&view, state, policy, &[&swarm_state::Object::Service(updated)]);
-    result.map(drop).map_err(|denial| Denial(format!("the new version needs a canary of service {name}: {denial}")))
+/// A service that follows these versions takes from the quota and the budgets only by the canary that it starts.
+pub(crate) fn check_canary_quota(state: &State, service: &Service, versions: PayloadVersions) -> Result<(), Denial> {
+    let spec = &*service.current.spec;
+    let policy = stack_of(&spec.labels).and_then(|stack| state.access().policy(stack));
+    let Some(policy) = policy.filter(|_| CanaryPolicy::of(spec).count > 0) else { return Ok(()) };
+    let changes = update_service_with(service, spec.clone(), versions, Timestamp::default(), &mut || [0; 16]);
+    let mut after = state.clone();
+    after.apply(state.applied() + 1, vec![Batch { by: Actor::Planner, guards: Vec::new(), changes }]);
+    let Some(updated) = after.get(Key::Service(service.id)) else { return Ok(()) };
+    let view = View::of_controller(state.clone(), &spec.labels);
+    let explain = |denial: Denial| Denial(format!("the new version needs a canary of service {}: {denial}", spec.name));
+    check_quota(&view, state, policy, &[&updated]).map_err(explain)?;
+    if policy.restricted {
+        check_budget(&view, &after, state, policy, &[&updated]).map_err(explain)?;
+    }
+    Ok(())
 }
 
 /// Says in one line what keeps a deployer of its stack from deploying a stored spec.

@@ -58,7 +58,7 @@ fn read_only(spec: Value) -> Value {
 async fn a_waiting_step_of_an_admin_gets_neither_updated_nor_recreated_data() {
     let (world, deployer) = shop().await;
     let web = with(bound(idle("shop_web", "web:1")), "/DependsOn", json!([{"Service": "shop_db", "Condition": "service_healthy"}]));
-    allowed(world.post(DEPLOY, &file("AAAA", &[json!({"Spec": service("shop_db")}), web])).await);
+    allowed(world.post(DEPLOY, &file("AAAA", &[json!({"Spec": with(service("shop_db"), REPLICAS, json!(1))}), web])).await);
     denied(set_data(&deployer, "shop_key", "mine").await, BIND);
     allowed(deployer.send(Request::delete("/secrets/shop_key"), String::new()).await);
     allowed(deployer.post("/secrets/create", &named("shop_key")).await);
@@ -122,14 +122,14 @@ async fn a_service_follows_no_version_after_its_grant_was_revoked() {
 #[tokio::test]
 async fn the_canary_of_a_new_version_needs_room_in_the_quota() {
     let (world, deployer) = shop().await;
-    set_policy(&world, json!({"Quota": {"replicas": 2}})).await;
+    set_policy(&world, json!({"Quota": {"replicas": 4}})).await;
     let id = &allowed(deployer.post("/secrets/create", &named("shop_key")).await)["ID"];
     allowed(deployer.create(&with(with_key(service("shop_web"), id), "/Labels/swarm.canary", json!("1"))).await);
     allowed(set_data(&deployer, "shop_key", "two").await);
     allowed(deployer.create(&service("shop_other")).await);
     denied(set_data(&deployer, "shop_key", "three").await, "needs a canary of service shop_web");
     follow(&world).await;
-    assert!(check_stored_service(&world.store.state(), &stored(&world, "shop_web")).unwrap_err().0.contains("--replicas 3"));
+    assert!(check_stored_service(&world.store.state(), &stored(&world, "shop_web")).unwrap_err().0.contains("--replicas 5"));
     allowed(deployer.scale("shop_other", 0).await);
     follow(&world).await;
     assert!(stored(&world, "shop_web").canary.is_some());
@@ -280,4 +280,14 @@ async fn no_rollback_carries_the_rotation_of_a_deployer_into_the_spec_of_an_admi
     run_planner(&world, 0).await;
     assert!(stored(&world, "shop_web").is_paused());
     denied(admin.update("shop_web", "rollback=previous", |spec| spec).await, "shop-deployer wrote version 2");
+}
+
+#[tokio::test]
+async fn the_ceilings_bind_an_admin_who_restores_the_spec_of_a_deployer() {
+    let (world, deployer) = shop().await;
+    grant(&world, "--field Addresses --field Expansion").await;
+    allowed(deployer.create(&with(service("shop_a"), REPLICAS, json!(600))).await);
+    allowed(deployer.update("shop_a", "", |_| with_container(service("shop_a"), "Image", json!("other"))).await);
+    allowed(deployer.create(&with(service("shop_b"), REPLICAS, json!(600))).await);
+    denied(Client::admin(&world).update("shop_a", "rollback=previous", |spec| spec).await, "needs 1200");
 }
