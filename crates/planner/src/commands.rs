@@ -6,6 +6,7 @@ use crate::{
     canary::continue_or_start_canary,
     cron::follow_spec,
     predicates::is_on_node,
+    rotations::raise_newest_versions,
     specs::{defaults::duration, template::new_template},
 };
 use std::{sync::Arc, time::Duration};
@@ -115,18 +116,6 @@ pub fn update_service_with(
     advance_job(&mut updated, Some(&service.current.spec), now);
     changes.push(Change::update(Object::Service(Arc::new(updated))));
     changes
-}
-
-/// Beyond this number a service forgets the secrets and configs that it no longer uses. Until then a rollback to them keeps its versions.
-const NEWEST_VERSIONS_MAX: usize = 100;
-
-pub(crate) fn raise_newest_versions(newest: &mut PayloadVersions, versions: &PayloadVersions, spec: &ServiceSpec) {
-    if newest.len() > NEWEST_VERSIONS_MAX {
-        *newest = spec.task_template.payload_ids().filter_map(|id| newest.remove_entry(id.as_str())).collect();
-    }
-    for (id, number) in versions {
-        newest.entry(id.clone()).and_modify(|newest| *newest = (*newest).max(*number)).or_insert(*number);
-    }
 }
 
 /// Replaces the registry credentials of the service that `changes` store.

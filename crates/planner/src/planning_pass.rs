@@ -8,7 +8,7 @@ use crate::{
     dirty_set::DirtySet,
     predicates::{is_on_node, is_unplaced},
     revisions::record_revision,
-    rotations::keep_rotations,
+    rollbacks::keep_rotations,
     slots::{ServiceView, SlotKey},
     specs::{
         admission::SpecAdmission,

@@ -18,7 +18,7 @@ mod slot;
 mod steady_state;
 mod update;
 
-use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, rotations::missing_rotations, slots::SlotKey};
+use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, rollbacks::missing_rotations, slots::SlotKey};
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
 use swarm_types::ServiceId;

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A service follows only a version above the highest that it has had, so a rollback lasts.
-//! - `rotations.rs` decides which versions a rollback restores.
+//! - `rollbacks.rs` decides which versions a rollback restores.
 
 mod choice;
 mod following;

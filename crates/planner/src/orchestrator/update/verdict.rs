@@ -11,7 +11,7 @@ use crate::{
         service_pass::ServicePass,
     },
     predicates::{is_created_by_update, is_desired},
-    rotations::rollback_versions,
+    rollbacks::rollback_versions,
     slots::SlotKey,
     status_text::is_canary_rollback,
 };
