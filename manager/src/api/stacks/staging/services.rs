@@ -17,7 +17,7 @@ use crate::api::{
     status::ApiResult,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_access::View;
+use swarm_access::{View, user_data::describe_takeover};
 use swarm_planner::{canonical_spec, update_service};
 use swarm_state::{Change, Object, RevisionService, Service, StoredSpec};
 use swarm_types::{
@@ -112,6 +112,10 @@ impl Staging<'_> {
         self.warnings.extend(access.map(|text| format!("service {}: {text}", spec.name)));
         let planned =
             plan.changes.iter().find_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
+        if let Some((stored, planned)) = stored.as_ref().zip(planned).filter(|(_, planned)| planned.current.limited_author.is_none()) {
+            let takeover = describe_takeover(&self.view, &stored.current, &planned.current.spec);
+            self.warnings.extend(takeover.map(|text| format!("service {}: {text}", spec.name)));
+        }
         match stored.zip(planned) {
             Some((mut stored, planned)) if is_equivalent(&stored.current, &planned.current) => {
                 let id = stored.id;

@@ -291,3 +291,26 @@ async fn the_ceilings_bind_an_admin_who_restores_the_spec_of_a_deployer() {
     allowed(deployer.create(&with(service("shop_b"), REPLICAS, json!(600))).await);
     denied(Client::admin(&world).update("shop_a", "rollback=previous", |spec| spec).await, "needs 1200");
 }
+
+#[tokio::test]
+async fn a_label_disguises_no_other_tag_and_a_plan_warns_of_a_takeover() {
+    let (world, deployer) = shop().await;
+    let labelled = |name, image: &str| with(service(name), "/Labels/com.docker.stack.image", json!(image));
+    let bound_file = |spec| file("AAAA", &[json!({"Spec": with_bind(spec)})]);
+    allowed(deployer.create(&labelled("shop_web", "nginx:1")).await);
+    denied(world.post(DEPLOY, &bound_file(labelled("shop_web", "nginx:1"))).await, "shop-deployer wrote its spec");
+    let honest = with_container(labelled("shop_x", "web:1"), "Image", json!("web:1"));
+    allowed(deployer.create(&honest).await);
+    let plan = json!(plan_of(&Client::admin(&world), &bound_file(honest)).await).to_string();
+    assert!(plan.contains("service shop_x: the image that shop-deployer has deployed"), "{plan}");
+}
+
+#[tokio::test]
+async fn an_unrelated_edit_of_an_admin_cancels_no_revocation() {
+    let (world, deployer) = shop().await;
+    grant(&world, BIND).await;
+    allowed(deployer.create(&read_only(service("shop_web"))).await);
+    revoke(&world).await;
+    denied(Client::admin(&world).update("shop_web", "", |spec| with(spec, "/Labels/note", json!("1"))).await, BIND);
+    denied(deployer.scale("shop_web", 3).await, BIND);
+}
