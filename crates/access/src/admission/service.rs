@@ -149,7 +149,7 @@ fn check_resources(checker: &mut Checker<'_>, resources: &ResourceRequirements) 
 }
 
 /// Completion keeps the tasks off the managers. This check refuses a service whose tasks would stay pending because of that.
-fn check_placement(checker: &mut Checker<'_>, Placement { constraints, preferences, max_replicas: _, platforms }: &Placement) {
+pub(super) fn check_placement(checker: &mut Checker<'_>, Placement { constraints, preferences, max_replicas: _, platforms }: &Placement) {
     for PlacementPreference { spread: None | Some(SpreadOver { spread_descriptor: _ }) } in preferences {}
     for Platform { architecture: _, os: _ } in platforms {}
     if checker.policy.grants.has(GrantKind::Managers, "") {

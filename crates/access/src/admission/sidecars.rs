@@ -3,7 +3,7 @@
 //! Invariant: the services of a group, which is a primary with its sidecars, share a stack. A deployer changes one of them only while all
 //! others stay within the grants of that stack.
 
-use super::Admission;
+use super::{Admission, service::check_placement};
 use crate::{Denial, View};
 use std::collections::BTreeSet;
 use swarm_planner::is_on_node;
@@ -31,7 +31,13 @@ pub fn check_sidecar_group(view: &View, spec: &ServiceSpec, stored: Option<&Serv
                 other.current.spec.name,
                 hint()
             ))),
-            None => Ok(()),
+            // The constraints of a sidecar also bind its primary, which must keep a node.
+            None => admission.enforce(format!("service {}", spec.name), |checker| {
+                let primary = others.iter().find(|other| Some(&other.current.spec.name) == primary.as_ref());
+                if let Some(placement) = primary.and_then(|primary| primary.current.spec.task_template.placement.as_ref()) {
+                    check_placement(checker, placement);
+                }
+            }),
         };
     }
     // A deployer may have prepared a sidecar for a service that an admin deploys later.

@@ -314,3 +314,11 @@ async fn an_unrelated_edit_of_an_admin_cancels_no_revocation() {
     denied(Client::admin(&world).update("shop_web", "", |spec| with(spec, "/Labels/note", json!("1"))).await, BIND);
     denied(deployer.scale("shop_web", 3).await, BIND);
 }
+
+#[tokio::test]
+async fn the_sidecar_of_a_service_on_managers_needs_that_grant() {
+    let (world, deployer) = shop().await;
+    allowed(world.post("/services/create", &with(service("shop_web"), CONSTRAINTS, json!(["node.role==manager"]))).await);
+    let sidecar = with(service("shop_side"), "/TaskTemplate/Networks", json!([]));
+    denied(deployer.create(&with(sidecar, "/Labels/swarm.sidecar-of", json!("shop_web"))).await, "--managers");
+}
