@@ -169,7 +169,11 @@ pub fn credential_rights(state: &State, user: &User, credential: &Credential) ->
         return Err(InvalidCredential::Suspended(user.name.clone()));
     }
     credential.origin.issuers.iter().try_fold(user.rights.clone(), |rights, issuer| {
-        let limit = state.access().user(issuer.id).map(|issuer| &issuer.api.rights);
+        let issuing_user = state.access().user(issuer.id).map(|issuer| &issuer.api);
+        if issuing_user.is_some_and(|issuer| issuer.credentials.iter().any(|credential| credential.suspended)) {
+            return Err(InvalidCredential::Suspended(issuer.name.clone()));
+        }
+        let limit = issuing_user.map(|issuer| &issuer.rights);
         let shared = limit.and_then(|limit| if limit.includes(&rights) { Some(rights) } else { rights.intersect(limit) });
         shared.ok_or_else(|| InvalidCredential::Issuer { user: user.name.clone(), issuer: issuer.name.clone() })
     })

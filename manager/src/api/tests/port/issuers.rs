@@ -103,6 +103,7 @@ async fn a_suspended_credential_waits_for_an_admin_and_no_session_returns() {
     update_settings(&world, json!({"API": {"Enabled": true}})).await;
     let ci = create_user(&world, "ci", of_stack("deployer", "shop"), "certificate").await;
     let former = create_user(&world, "former", of_cluster("admin"), "token").await;
+    let copy = issue(dialer, &former, "ci/rotate", json!({"Keep": true, "Kind": "token"})).await;
     assert_eq!(world.post("/swarm/login-links", &json!({})).await.0, 201);
     world.store.propose_in_parts(swarm_types::Actor::Operator, swarm_access::plan_suspension(&world.store.state())).await.unwrap();
     assert_eq!(world.store.state().access().sessions().count(), 0);
@@ -110,4 +111,5 @@ async fn a_suspended_credential_waits_for_an_admin_and_no_session_returns() {
     assert!(problems(&world).concat().contains("suspended the credentials of former, ci"));
     assert_eq!(world.post("/swarm/users/ci/resume", &json!({})).await.0, 204);
     assert_eq!([dialer.login(&ci).await, dialer.login(&former).await], [200, 401]);
+    assert!(rights(dialer, &copy).await.contains("`swarm user resume former`"));
 }
