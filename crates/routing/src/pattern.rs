@@ -116,6 +116,13 @@ impl Pattern {
     }
 }
 
+/// Estimates the compiled size of all expressions in a list or a rule, valid or not. It compiles none of them.
+pub(crate) fn estimate_compiled_bytes(text: &str) -> usize {
+    // A count such as `{500}` can fill the largest size. `{name}` is a variable of Traefik 2.
+    let counts = text.split('{').skip(1).filter(|rest| !rest.starts_with(char::is_alphabetic)).count();
+    text.split([',', '(']).count() * 2 * COMPILED_BYTES_MIN + text.len() * 2 * STATE_BYTES + counts * COMPILED_BYTES_MAX
+}
+
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
         self.as_str() == other.as_str()

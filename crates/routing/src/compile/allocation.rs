@@ -11,7 +11,7 @@ use crate::{
         size::{Footprint, ITEM_BYTES},
         sum_by_owner,
     },
-    labels::{Report, Router},
+    labels::{Report, Router, measure_expressions},
     route::RouteKind,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,7 +86,8 @@ fn measure_service<'a>(service: &'a LabeledService<'a>, resolver: &Resolver<'a>,
         usage.record(Limit::BcryptCost, references.bcrypt_cost, service.id);
     }
     size.closed_bytes += certificate_names.len() * CERTIFICATE_BYTES;
-    usage.record(Limit::Bytes, size.total_bytes(), service.id);
+    // Both sizes include the used expressions. The others take no space in the table, so they close no stored route.
+    usage.record(Limit::Bytes, size.total_bytes().max(measure_expressions(&service.spec.labels)), service.id);
     usage.record(Limit::Ports, service.definitions.count_ports(), service.id);
     size
 }

@@ -25,6 +25,8 @@ pub use swarm_route::{InvalidRouteLabel, check_route_labels};
 pub(crate) use swarm_route::{RouteLabels, read_route_labels};
 pub(crate) use traefik::{Definitions, is_traefik_label, read_traefik_labels};
 
+use crate::pattern::estimate_compiled_bytes;
+
 /// Each item of a list becomes a value in memory.
 const LIST_ITEM_BYTES: usize = 128;
 /// Only a count such as `{500}` makes a regular expression much slower to check than to read.
@@ -42,4 +44,14 @@ pub(crate) fn measure_labels(labels: &swarm_types::Labels) -> usize {
         name.len() + value.len() + value.split(',').count() * LIST_ITEM_BYTES + value.matches('{').count() * REPETITION_BYTES
     };
     labels.iter().filter(|(name, _)| swarm_route::is_route_label(name) || is_traefik_label(name)).map(measure).sum()
+}
+
+/// Returns the size of the regular expressions that each reading of the labels compiles, even if no route uses them.
+pub(crate) fn measure_expressions(labels: &swarm_types::Labels) -> usize {
+    let has_expressions = |(name, value): &(&String, &String)| {
+        let name = name.to_ascii_lowercase();
+        let is_compiled_rule = name.ends_with(".rule") && (value.contains(['{', '=']) || value.to_ascii_lowercase().contains("regexp"));
+        is_traefik_label(&name) && (name.ends_with("regex") || is_compiled_rule)
+    };
+    labels.iter().filter(has_expressions).map(|(_, value)| estimate_compiled_bytes(value)).sum()
 }

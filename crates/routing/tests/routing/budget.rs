@@ -113,6 +113,24 @@ fn a_stored_route_beyond_a_limit_works_with_a_warning_and_cannot_grow() {
 }
 
 #[test]
+fn unused_and_invalid_expressions_count_but_close_no_stored_route() {
+    let cases = [
+        ("m.qN.stripprefixregex.regex", "a{999},".repeat(10), "a"),
+        ("m.qN.stripprefixregex.regex", "a,".repeat(200), "a"),
+        ("m.qN.headers.accessControlAllowOriginListRegex", list(3, |_| "a".repeat(900)), "a"),
+        ("m.qN.stripprefixregex.regex", "a{999},".repeat(5) + "(", "503"),
+        ("r.qN.rule", "PathRegexp(`a{999}`) || ".repeat(5), "503"),
+    ];
+    for (label, value, outcome) in cases {
+        let build_label = |n: usize| format!("{}={value};", label.replace('N', &n.to_string()));
+        let [few, many] = [1, 28].map(|count| [routed("a", "Host(`a.test`)", &String::from_iter((0..count).map(build_label)))]);
+        assert_eq!(refusals(&[], &few), "");
+        assert!(refusals(&few, &many).contains("the limit is 4096 KiB"), "{label}={value}");
+        assert_eq!(Cluster::new(&many).outcome("a.test"), outcome);
+    }
+}
+
+#[test]
 fn a_service_that_is_too_large_to_read_leaves_no_task_unguarded() {
     let labels =
         format!("r.g.rule=Path(`/admin`); r.g.service=app; r.g.middlewares=m; m.m.ipallowlist.sourcerange={}", "::1,".repeat(70_000));
