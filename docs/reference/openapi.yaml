@@ -1696,7 +1696,13 @@ paths:
     post:
       description: The named stacks of a deployer or an admin become restricted.
       operationId: createUser
-      parameters: []
+      parameters:
+      - description: Restricts a stack even if its running services lack grants.
+        in: query
+        name: force
+        required: false
+        schema:
+          type: boolean
       requestBody:
         content:
           application/json:
@@ -1717,7 +1723,7 @@ paths:
       x-served-by: manager
   /swarm/users/{id}:
     delete:
-      description: Ends its open streams. Its stacks stay restricted.
+      description: Ends its open streams, and the credentials that it has issued. Its stacks stay restricted.
       operationId: removeUser
       parameters:
       - in: path
@@ -1754,6 +1760,24 @@ paths:
       summary: Inspect a user
       x-right: users
       x-served-by: manager
+  /swarm/users/{id}/resume:
+    post:
+      description: A restore and a forced cluster suspend them.
+      operationId: resumeUser
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Accept the credentials of a user again
+      x-right: cluster
+      x-served-by: manager
   /swarm/users/{id}/rotate:
     post:
       description: Without `Keep`, it revokes the earlier credentials and ends their streams.
@@ -1784,7 +1808,7 @@ paths:
       x-served-by: manager
   /swarm/users/{id}/update:
     post:
-      description: A change ends its open streams. Its credentials stay valid.
+      description: A change ends its open streams. Its credentials stay within the rights of their issuers.
       operationId: updateUser
       parameters:
       - in: path
@@ -1798,6 +1822,12 @@ paths:
         required: true
         schema:
           type: integer
+      - description: Restricts a stack even if its running services lack grants.
+        in: query
+        name: force
+        required: false
+        schema:
+          type: boolean
       requestBody:
         content:
           application/json:
@@ -1893,7 +1923,7 @@ paths:
       x-served-by: manager
   /swarm/volumes:
     get:
-      description: Asks the nodes. Without filters it adds the recorded volumes that no node has listed.
+      description: Asks the nodes. Without filters it adds the recorded volumes that no node has listed. A user of named stacks gets their volumes.
       operationId: listClusterVolumes
       parameters:
       - description: As for `GET /volumes`.
@@ -1902,7 +1932,7 @@ paths:
         required: false
         schema:
           type: string
-      - description: Measures for five seconds at most.
+      - description: Measures for five seconds at most, and only for an admin of the cluster.
         in: query
         name: size
         required: false
@@ -1918,7 +1948,7 @@ paths:
         default:
           $ref: '#/components/responses/Error'
       summary: List the volumes of all nodes
-      x-right: cluster
+      x-right: read
       x-served-by: manager
   /swarm/volumes/{id}:
     delete:
@@ -2303,6 +2333,9 @@ components:
           type: string
         Detail:
           description: What changed, or why the request was refused.
+          type: string
+        Group:
+          description: The clients with which the user shares its space in the log, such as `admins` or `users:shop`. Release 0.1 wrote none.
           type: string
         Object:
           description: The name of the object.
@@ -2744,11 +2777,31 @@ components:
           - certificate
           - token
           type: string
+        Origin:
+          $ref: '#/components/schemas/CredentialOrigin'
+        Suspended:
+          description: Set by a restore or a forced cluster, whose state may lack a revocation.
+          type: boolean
       required:
       - ID
       - Kind
       - CreatedAt
       - ExpiresAt
+      type: object
+    CredentialOrigin:
+      description: The other users who may have a copy of a credential.
+      properties:
+        Complete:
+          description: False if the chain starts at a credential of release 0.1, which recorded no issuer.
+          type: boolean
+        Issuers:
+          description: The issuer, and the issuers of its credential. The credential has only the rights that all of them have now.
+          items:
+            $ref: '#/components/schemas/Issuer'
+          type: array
+      required:
+      - Issuers
+      - Complete
       type: object
     CredentialRequest:
       description: The body of `POST /swarm/users/{id}/rotate`.
@@ -3237,6 +3290,16 @@ components:
       - Key
       - Cookie
       - ExpiresAt
+      type: object
+    Issuer:
+      properties:
+        ID:
+          type: string
+        Name:
+          type: string
+      required:
+      - ID
+      - Name
       type: object
     Kind:
       enum:
@@ -5064,10 +5127,18 @@ components:
     StackSource:
       description: A stack file before interpolation. The managers keep it for the editor of the web UI.
       properties:
+        Author:
+          description: The client that has sent the text. The manager sets it. Empty for a text from release 0.1.0.
+          type: string
+        IsTrusted:
+          description: False if a deployer other than the reader may have chosen the text, which need not match the deployed services. The manager sets it.
+          type: boolean
         Text:
           type: string
       required:
       - Text
+      - Author
+      - IsTrusted
       type: object
     StackSpec:
       description: The desired objects of a stack. Each has its full name and the label of the stack.

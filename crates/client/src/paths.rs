@@ -202,12 +202,13 @@ pub fn reset_stack(id: &str) -> String {
 }
 /// `POST`: Start the cluster of a backup, with this host as its only manager.
 pub const RESTORE: &str = "/swarm/restore";
-pub fn resume_user(id: &str) -> String {
-    format!("/swarm/users/{}/resume", percent_encode(id))
-}
 /// `POST`: Resume the schedule of a job.
 pub fn resume_job(id: &str) -> String {
     format!("/swarm/services/{}/resume", percent_encode(id))
+}
+/// `POST`: Accept the credentials of a user again.
+pub fn resume_user(id: &str) -> String {
+    format!("/swarm/users/{}/resume", percent_encode(id))
 }
 /// `POST`: Return a service to a revision.
 pub fn roll_back_service(id: &str) -> String {
