@@ -11,7 +11,11 @@ use crate::{
     predicates::is_desired,
     sidecars::{attach, is_sidecar_service, primary_task, sidecars_of},
     slots::{Occupancy, ServiceView, SlotKey},
-    specs::{defaults::TASK_HISTORY_LIMIT, spec_diff::SpecDiff, template::Template},
+    specs::{
+        defaults::TASK_HISTORY_LIMIT,
+        spec_diff::{SpecDiff, has_missed_reload},
+        template::Template,
+    },
 };
 use std::{
     borrow::Cow,
@@ -256,6 +260,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let (Some(old), Some(new)) = (self.planning.template(task.spec), self.planning.template(current)) else { return true };
         let diff = *self.spec_diffs.borrow_mut().entry((task.spec, current)).or_insert_with(|| SpecDiff::of(&old.spec, &new.spec));
         match diff {
+            _ if has_missed_reload(task, &old.spec, &new.spec) => true,
             SpecDiff::Equivalent => false,
             SpecDiff::Different => true,
             SpecDiff::PlacementOnly => !self.planning.node(task.node_id).is_some_and(|node| new.fits(node)),

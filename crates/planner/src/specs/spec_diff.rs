@@ -27,6 +27,7 @@ pub(crate) fn has_current_spec(state: &State, task: &Task) -> bool {
     }
     let (Some(old), Some(new)) = (state.spec(task.spec), state.spec(current)) else { return false };
     match SpecDiff::of(old, new) {
+        _ if has_missed_reload(task, old, new) => false,
         SpecDiff::Equivalent => true,
         SpecDiff::Different => false,
         SpecDiff::PlacementOnly => {
@@ -34,6 +35,11 @@ pub(crate) fn has_current_spec(state: &State, task: &Task) -> bool {
             node.is_some_and(|node| Template::new(Arc::clone(new)).fits(node))
         }
     }
+}
+
+/// A task that has ended cannot reload, so only a successor brings other versions of secrets and configs to its slot.
+pub(crate) fn has_missed_reload(task: &Task, old: &SharedSpec, new: &SharedSpec) -> bool {
+    !is_desired(task) && task.status.state.is_terminal() && old.payload_versions != new.payload_versions
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

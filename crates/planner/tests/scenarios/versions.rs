@@ -134,6 +134,27 @@ fn a_reload_and_its_rollback_keep_the_tasks() {
 }
 
 #[test]
+fn another_version_revives_a_slot_that_a_reload_has_ended() {
+    for version in [1, 3] {
+        let mut world = world_with(crate::world::restart(RestartCondition::OnFailure, std::time::Duration::ZERO, 0));
+        update(&mut world, label(RELOAD_LABEL, "HUP"));
+        publish(&mut world, false);
+        assert_eq!(settled_versions(&mut world), [2, 2]);
+        let ended = world.newest("web.1").id;
+        world.report("web.1", TaskState::Complete);
+        assert_eq!(settled_versions(&mut world), [2]);
+        if version == 1 {
+            world.rollback("web");
+        } else {
+            publish(&mut world, false);
+            follow(&mut world);
+        }
+        assert!(!swarm_planner::is_up_to_date(&world.state, world.state.task(ended).unwrap()));
+        assert_eq!((settled_versions(&mut world), world.state.task_count()), (vec![version; 2], 3));
+    }
+}
+
+#[test]
 fn a_canary_keeps_its_version_to_itself_and_delays_the_next() {
     let mut world = world_with(label(RELOAD_LABEL, "HUP"));
     update(&mut world, label("swarm.canary", "1"));
