@@ -6,6 +6,8 @@ use swarm_types::{NodeId, RestartCondition, Service, Task, TaskId, TaskState, Up
 /// The slot of a replicated task, or the node of a global one.
 type SlotKey = (u64, Option<NodeId>);
 
+pub(super) const NOT_RESTARTED: &str = "a task ended, and the restart policy allows no further attempt";
+
 #[derive(Debug, Default)]
 pub(super) struct FailureCounter {
     /// The service's version at the first poll. Versions are log indexes, so a task with a lower one failed before this command.
@@ -18,6 +20,11 @@ pub(super) struct FailureCounter {
 }
 
 impl FailureCounter {
+    /// Whether the task last changed before this command. False until the first poll has ended.
+    pub(super) fn precedes_command(&self, task: &Task) -> bool {
+        self.baseline.is_some_and(|baseline| task.version <= baseline)
+    }
+
     /// Counts the failures among the tasks of the current spec. Returns the reason to stop waiting, if there is one.
     ///
     /// A slot may fail `failures_max` times, or as often as a limited restart policy allows. A running update has its own failure action.
@@ -51,7 +58,7 @@ impl FailureCounter {
         let attempts = service.spec.task_template.restart_policy.as_ref().and_then(|policy| policy.max_attempts).unwrap_or_default();
         let (slot, reason) = newest.into_iter().find_map(|(slot, task)| {
             if is_failure(task) && !is_desired(task) {
-                return Some((slot, "a task ended, and the restart policy allows no further attempt".to_owned()));
+                return Some((slot, NOT_RESTARTED.to_owned()));
             }
             let count = self.failed.get(&slot)?.len() as u64;
             let keeps_failing = count >= failures_max && count > attempts && (task.status.state < TaskState::Running || is_failure(task));
@@ -61,6 +68,27 @@ impl FailureCounter {
         self.latest = last_failure.cloned().or(self.latest.take());
         Some(reason)
     }
+}
+
+/// Returns the last task of a slot that has ended for good, and that the planner will neither update nor remove.
+///
+/// `current` holds the up-to-date tasks. `all` is read after it: a rollback makes old failures up to date, but not their successors.
+pub(super) fn find_dead_slot<'a>(service: &Service, current: &[Task], all: &'a [Task]) -> Option<&'a Task> {
+    let mode = &service.spec.mode;
+    let current: BTreeSet<TaskId> = current.iter().map(|task| task.id).collect();
+    if mode.is_job() || is_updating(service) || all.iter().any(|task| is_desired(task) && !current.contains(&task.id)) {
+        return None;
+    }
+    let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
+    for task in all.iter().filter(|task| task.desired_state != TaskState::Remove) {
+        let entry = newest.entry((task.slot, task.node_id.filter(|_| mode.is_global()))).or_insert(task);
+        *entry = std::cmp::max_by_key(*entry, task, |task| (is_desired(task), task.created_at));
+    }
+    newest.retain(|_, task| current.contains(&task.id));
+    let is_scaled = mode.replicated.as_ref().and_then(|mode| mode.replicas).is_none_or(|replicas| replicas == newest.len() as u64);
+    // A global service returns to a node as soon as that node fits again.
+    let may_return = |task: &Task| mode.is_global() && task.status.state == TaskState::Rejected;
+    newest.into_values().find(|task| is_scaled && !is_desired(task) && has_failed(task) && !may_return(task))
 }
 
 pub(super) fn is_updating(service: &Service) -> bool {

@@ -246,7 +246,7 @@ fn has_exited_as_intended(service: &Service, tasks: &[Task]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::progress::Screen;
+    use crate::service::progress::{Screen, failures::find_dead_slot};
     use serde_json::{Value, json};
 
     const NODES: [char; 3] = ['x', 'y', 'z'];
@@ -388,6 +388,22 @@ mod tests {
     fn a_task_on_a_node_that_is_down_does_not_count() {
         let text = run(&replicated(1), &[("1 z running", json!(null))]);
         assert_eq!(text, "overall progress: 0 out of 1 tasks\nnever\n");
+    }
+
+    #[test]
+    fn a_dead_slot_ends_the_wait_unless_the_planner_will_change_it() {
+        for (replicas, text, up_to_date, is_dead) in [
+            (1, "1 x failed", 1, true),
+            (2, "1 x failed\n2 x running", 2, true),
+            (1, "1 x failed", 0, false),
+            (1, "1 x failed\n1 x failed", 1, false),
+            (1, "1 x failed\n1 x starting", 2, false),
+            (1, "1 x failed\n2 x running", 2, false),
+        ] {
+            let all = tasks(text);
+            let dead = find_dead_slot(&service(&replicated(replicas), &json!(null)), &all[..up_to_date], &all);
+            assert_eq!(dead.is_some(), is_dead, "{text}");
+        }
     }
 
     #[test]

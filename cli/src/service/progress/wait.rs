@@ -1,7 +1,7 @@
 //! Polls the API until a service has converged.
 
 use super::canary::observe_canary;
-use super::failures::{FailureCounter, describe_failure};
+use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, find_dead_slot};
 use super::message::ProgressMessage;
 use super::screen::Screen;
 use super::slots::is_running;
@@ -204,6 +204,7 @@ impl<'a> ServiceWait<'a> {
         let now = self.start.elapsed();
         let mut filters = Filters::default();
         filters.add("service", service.id.as_str());
+        let path_of_all = filters.url("/tasks", &[]);
         filters.add("_up-to-date", "true");
         let path = filters.url("/tasks", &[]);
         let (tasks, nodes) = futures_util::future::try_join(api.get::<Vec<Task>>(&path), api.get::<Vec<Node>>("/nodes")).await?;
@@ -212,6 +213,15 @@ impl<'a> ServiceWait<'a> {
         let outcome = self.tracker.observe_tasks(self.name, service, &tasks, &active, now, messages);
         if let Some(task) = tasks.iter().find(|task| now >= RELOAD_TIMEOUT && task.status.has_failed_reload()) {
             return Ok(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {}", service.spec.name, task.status.err))));
+        }
+        if outcome == PollOutcome::Pending && find_dead_slot(service, &tasks, &tasks).is_some() {
+            let all: Vec<Task> = api.get(&path_of_all).await?;
+            if let Some(task) = find_dead_slot(service, &tasks, &all).filter(|task| self.failures.precedes_command(task)) {
+                self.failures.latest = Some(task.clone());
+                let name = &service.spec.name;
+                let advice = format!("`swarm service update --force {name}` starts it again.");
+                return Ok(PollOutcome::Failed(CliError::new(format!("service {name} did not converge: {NOT_RESTARTED}. {advice}"))));
+            }
         }
         let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else { return Ok(outcome) };
         if self.failures.latest.is_none() {
