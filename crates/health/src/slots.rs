@@ -155,6 +155,10 @@ fn is_restarting(task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool
     };
     let Some(ended_at) = ended_at.filter(|at| task.created_at.since(*at) < SUCCESSION) else { return false };
     let Some(running_since) = task.running_since else { return true };
+    // The stop of an engine or a host says nothing about the program.
+    if ended.is_some_and(|ended| ended.status.cause.as_ref().is_some_and(|cause| cause.engine_stopped)) {
+        return false;
+    }
     let last_run = ended.and_then(|ended| ended.running_since).map_or(Duration::ZERO, |start| ended_at.since(start));
     (last_run < SHORT_RUN || task.failures.len() > 1) && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)
 }

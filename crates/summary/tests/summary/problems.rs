@@ -273,3 +273,16 @@ fn a_full_disk_is_an_error_and_explains_a_waiting_task() {
     world.edit_node("n1", |node| node.description.engine.disk_full = false);
     assert_eq!(world.run(10).last().map(String::as_str), Some(""));
 }
+
+#[test]
+fn the_stop_of_an_engine_is_no_problem_once_the_successor_runs() {
+    for engine_stopped in [false, true] {
+        let mut world = World::with_nodes(1);
+        world.cause.engine_stopped = engine_stopped;
+        world.deploy("web", "crash", replicas(1));
+        world.run(13);
+        world.error = None;
+        world.run(8);
+        assert_eq!(world.problem_text("").is_empty(), engine_stopped);
+    }
+}
