@@ -176,3 +176,23 @@ fn a_migration_outlasts_a_short_absence_of_its_node() {
     lost.edit_nodes(|node| node.status.state = NodeState::Down);
     assert!(lost.finish().starts_with("failed service migrate") && lost.seconds < 130, "{}", lost.finish());
 }
+
+#[test]
+fn the_doctor_advises_a_rollback_only_after_a_success() {
+    for (mut world, has_succeeded) in [(World::new(), false), (World::deployed("web=1"), true)] {
+        assert!(world.deploy("web=unhealthy").starts_with("failed"));
+        let view = &world.view();
+        let now = world.state.stacks().named("shop").unwrap().deployment.progressed_at;
+        let problems = swarm_health::find_problems(&swarm_health::Observations {
+            view,
+            now,
+            tally: &swarm_health::Tally::new(view, now),
+            routes: &swarm_types::routes::RouteList::default(),
+            findings: &[],
+            autoscale_obstacles: &Default::default(),
+            login_failures: &[],
+        });
+        let problem = problems.iter().find(|problem| problem.check == "deployment").unwrap();
+        assert_eq!(problem.advice.contains("stack rollback"), has_succeeded);
+    }
+}

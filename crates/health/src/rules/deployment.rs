@@ -11,6 +11,8 @@ pub(super) fn check_deployments(Observations { view, .. }: &Observations<'_>) ->
         let advice = if lacks_only_prune(stack) {
             let (left, _) = deployment.prune.iter().find(|(_, baseline)| view.state.service(baseline.id).is_some())?;
             format!("Run `swarm service rm {left}` when that service has done its work.")
+        } else if stack.revisions.iter().all(|entry| entry.api.outcome != Outcome::Succeeded) {
+            "Deploy a corrected file with `swarm stack deploy`.".to_owned()
         } else {
             format!("Deploy a corrected file with `swarm stack deploy`, or run `swarm stack rollback {name}`.")
         };
