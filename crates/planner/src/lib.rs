@@ -79,7 +79,7 @@ pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, 
 pub use rebalance::{RebalancePlan, RebalanceRunning, cancel_rebalance, plan_rebalance, rebalance_status};
 pub use revisions::{canonical_spec, is_same_revision, is_same_spec, record_revision, service_revisions};
 pub use rollbacks::{differs_only_in_rotations, has_just_rotated, rollback_versions};
-pub use rotations::{restored_versions, rotated_version};
+pub use rotations::{follow_rotations_again, restored_versions, rotated_version};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::filters::runs_on;
 pub use scheduler::placement_preview::{PlacementForecast, preview_placement};

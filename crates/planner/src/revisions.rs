@@ -2,7 +2,7 @@
 
 use crate::{
     predicates::{ended_by_itself, is_desired},
-    rotations::follow_rotations_again,
+    rotations::{follow_rotations_again, rotated_version},
     service_status::{job_size, service_status},
     specs::{
         defaults::{insert_defaults, normalized},
@@ -27,8 +27,12 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         return;
     }
     let is_rollback = service.is_rolled_back();
-    if is_rollback && old.canary.is_some() && !is_same_spec(&old.current.spec, &service.current.spec) {
-        follow_rotations_again(state, service);
+    let drops_canary = is_rollback && old.canary.is_some();
+    let keeps_spec = is_same_spec(&old.current.spec, &service.current.spec);
+    // The rollback of a stack lets the service follow the rotation again, which is no rejection.
+    let postpones_rotation = drops_canary && keeps_spec && service.newest_payload_versions != old.newest_payload_versions;
+    if drops_canary && !keeps_spec {
+        follow_rotations_again(state, service, |id, number| rotated_version(state, id, number));
     }
     let restored = state.former_revisions(old.id).iter().rfind(|former| is_rollback && is_same_revision(&former.stored, &service.current));
     let description = match restored {
@@ -37,6 +41,7 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
     };
     let replaced_outcome = match current_outcome(state, old) {
         Outcome::Succeeded => Outcome::Succeeded,
+        _ if postpones_rotation => Outcome::Superseded,
         _ if is_rollback => Outcome::RolledBack,
         Outcome::Failed => Outcome::Failed,
         _ => Outcome::Superseded,

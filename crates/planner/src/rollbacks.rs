@@ -58,7 +58,8 @@ fn version_after_rejection(state: &State, service: &Service, rotation: PayloadVe
         if after >= rotation.number && newer.api.outcome == Outcome::Succeeded {
             break;
         }
-        if after < rotation.number && before >= rotation.number && is_same_spec(&newer.stored.spec, &older.stored.spec) {
+        let is_undone = after < rotation.number && before >= rotation.number && older.api.outcome != Outcome::Superseded;
+        if is_undone && is_same_spec(&newer.stored.spec, &older.stored.spec) {
             return Some(after);
         }
     }

@@ -37,10 +37,11 @@ pub fn restored_versions(
     chosen.filter(|(_, number)| *number != 1).collect()
 }
 
-/// Makes a service follow again the rotations that it has lost together with a canary.
-pub(crate) fn follow_rotations_again(state: &State, service: &mut Service) {
+/// Makes a service follow again the rotations that it has lost together with a canary. `replace` is that of [`restored_versions`].
+pub fn follow_rotations_again(state: &State, service: &mut Service, replace: impl Fn(PayloadId, u64) -> Option<u64>) {
     for id in service.current.spec.task_template.payloads(&service.current.payload_versions) {
-        if rotated_version(state, id.payload, id.number) == Some(state.current_payload_version(id.payload)) {
+        let current = state.current_payload_version(id.payload);
+        if id.number < current && replace(id.payload, id.number) == Some(current) {
             service.newest_payload_versions.insert(id.payload.to_string(), id.number);
         }
     }

@@ -10,7 +10,7 @@ use super::{
     verdict::{fail_deployment, finish_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
 };
-use crate::history::{baseline_of, count_of, is_deployed, revision_of, rotate_service, with_count};
+use crate::history::{baseline_of, count_of, is_deployed, kept_version, revision_of, rotate_service, with_count};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment, State, Table, Task};
 use swarm_types::{
@@ -164,8 +164,11 @@ fn begin_steps<W: StackWriter>(
         step.former_replicas = old.filter(|_| !deployment.is_rollback).and_then(|old| overwritten_count(step, old, service));
         step.baseline = Some(baseline_of(service));
         step.owns_update = is_written || service.update.is_none() && !changes.is_empty();
-        if deployment.is_rollback && is_written && old.is_some() {
-            changes.push(mark_rollback(service, now));
+        if deployment.is_rollback
+            && is_written
+            && let Some(old) = old
+        {
+            changes.push(mark_rollback(&after, old, service, now));
         }
         // The planner may end the restart delay of a job at any moment, and a new run would kill that task.
         let retries = old.filter(|old| old.job.is_some()).into_iter().flat_map(|job| Observation::of(&before, job, now).unready);
@@ -227,8 +230,12 @@ fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
     }
 }
 
-fn mark_rollback(service: &Service, now: Timestamp) -> Change {
+/// A rotation that loses its canary gets a new one after the rollback.
+fn mark_rollback(state: &State, old: &Service, service: &Service, now: Timestamp) -> Change {
     let mut service = service.clone();
+    if old.canary.is_some() {
+        swarm_planner::follow_rotations_again(state, &mut service, |id, number| kept_version(state, &old.current.spec, id, number));
+    }
     swarm_planner::start_rollback(&mut service, "rollback of the stack", now);
     Change::update(Object::Service(Arc::new(service)))
 }

@@ -37,11 +37,15 @@ pub(super) fn with_rotations(state: &State, revision: &StackRevision) -> StackRe
 }
 
 /// The stack does not define the data of an external secret or config, so each new version of one counts as a rotation.
-pub(crate) fn rotate_service(state: &State, service: &RevisionService) -> RevisionService {
-    let replace = |id, number| match state.payload(id) {
-        Some(payload) if stack_of(&payload.labels) != stack_of(&service.spec.labels) => Some(state.current_payload_version(id)),
+pub(crate) fn kept_version(state: &State, spec: &ServiceSpec, id: PayloadId, number: u64) -> Option<u64> {
+    match state.payload(id) {
+        Some(payload) if stack_of(&payload.labels) != stack_of(&spec.labels) => Some(state.current_payload_version(id)),
         _ => rotated_version(state, id, number),
-    };
+    }
+}
+
+pub(crate) fn rotate_service(state: &State, service: &RevisionService) -> RevisionService {
+    let replace = |id, number| kept_version(state, &service.spec, id, number);
     RevisionService { payload_versions: restored_versions(state, &service.spec, &service.payload_versions, replace), ..service.clone() }
 }
 

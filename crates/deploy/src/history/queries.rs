@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{diff::list_new_fields, diff_services, order::is_job};
 use swarm_access::View;
-use swarm_planner::service_revisions;
+use swarm_planner::{is_same_spec, service_revisions};
 use swarm_state::{RevisionEntry, RevisionService, Service, ServiceRevision, Stack, StackRevision, State, StoredSpec};
 use swarm_types::{
     PayloadId, ServiceSpec,
@@ -142,9 +142,11 @@ fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a Revis
     let recorded = restorable(newest).payload_versions;
     let has_new_data =
         current_payload_versions(state, &stack.name).iter().any(|(id, current)| recorded.get(id).is_some_and(|old| old != current));
+    // The canary of a rotation is no change that a rollback undoes.
+    let tests_other_spec = |service: &Service| service.stable().is_some_and(|stable| !is_same_spec(&stable.spec, &service.current.spec));
     let is_live = newest.api.outcome == Outcome::Succeeded
         && !has_new_data
-        && stack_services(state, &stack.name).all(|service| service.canary.is_none())
+        && stack_services(state, &stack.name).all(|service| !tests_other_spec(service))
         && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
     let live = is_live.then(|| restorable(newest));
     let differs = |entry: &RevisionEntry| live.as_ref().is_none_or(|live| !is_same_revision(live, &restorable(entry)));

@@ -106,3 +106,36 @@ fn no_rollback_returns_to_a_rejected_canary() {
     world.start("cache=bad canary reverts; web=1 wanted:cache", Service);
     assert!(world.finish().starts_with("failed service cache: canary rolled back"), "{}", world.finish());
 }
+
+#[track_caller]
+fn expect_rollback_with_rotation(mut world: World) {
+    assert_eq!(world.secret_versions("web"), [2, 1]);
+    world.roll_back();
+    assert_eq!(world.finish(), "succeeded");
+    world.run_for(30);
+    assert_eq!(world.images(), "other=1 web=1");
+    assert_eq!((world.secret_versions("other"), world.secret_versions("web")), (vec![2], vec![2, 1]));
+    world.roll_back_service("web");
+    assert_eq!(world.secret_versions("web"), [1], "the rejection of the rotation's own canary lasts");
+}
+
+#[test]
+fn the_canary_of_a_rotation_does_not_change_the_target_of_a_rollback() {
+    let mut world = World::with_secret();
+    for file in ["other=1 secret; web=1 secret canary", "other=2 secret; web=1 secret canary"] {
+        assert_eq!(world.deploy(file), "succeeded");
+    }
+    world.rotate_secret();
+    expect_rollback_with_rotation(world);
+}
+
+#[test]
+fn a_rollback_after_a_rejected_canary_keeps_the_rotation() {
+    let mut world = World::with_secret();
+    assert_eq!(world.deploy("other=1 secret; web=1 secret canary"), "succeeded");
+    world.start("other=2 secret; web=2 secret canary", Service);
+    world.run_for(30);
+    world.rotate_secret();
+    world.roll_back_service("web");
+    expect_rollback_with_rotation(world);
+}

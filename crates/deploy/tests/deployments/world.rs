@@ -7,7 +7,7 @@ use serde_json::json;
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 use swarm_access::{Principal, View};
 use swarm_deploy::*;
-use swarm_planner::{Planner, new_service, record_revision, record_statuses, remove_service, update_service};
+use swarm_planner::{Planner, new_service, record_revision, record_statuses, remove_service, update_service_with};
 use swarm_state::{Batch, Change, Cluster, Guard, Object, RevisionService, Service, State, Task};
 use swarm_types::{deploy::*, *};
 
@@ -65,6 +65,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "removed-secret" => {
                     spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = json!([{"SecretID": SecretId::from_random([1; 16])}])
                 }
+                "secret" => spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = json!([{"SecretID": secret_id()}]),
                 "data" => {
                     spec["Labels"]["swarm.volume.sticky"] = json!("true");
                     spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([{"Type": "bind", "Source": "/srv", "Target": "/data"}]);
@@ -80,6 +81,10 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
         StackServiceSpec { spec: serde_json::from_value(spec).expect("a spec"), depends_on }
     };
     file.split(';').map(parse_service).collect()
+}
+
+fn secret_id() -> SecretId {
+    SecretId::from_random([2; 16])
 }
 
 fn image_of(template: &TaskSpec) -> &str {
@@ -111,12 +116,16 @@ impl World {
         }
     }
 
-    fn put(&mut self, spec: ServiceSpec, author: &str) {
-        let mut changes = match self.state.service_named(&spec.name) {
-            Some(live) if *live.current.spec == spec => return,
-            Some(live) => update_service(live, spec, self.time.now, &mut self.ids),
+    fn put(&mut self, spec: ServiceSpec, versions: PayloadVersions, author: &str) {
+        let changes = match self.state.service_named(&spec.name) {
+            Some(live) if *live.current.spec == spec && live.current.payload_versions == versions => return,
+            Some(live) => update_service_with(live, spec, versions, self.time.now, &mut self.ids),
             None => new_service(spec, self.time.now, &mut self.ids).1,
         };
+        self.write_as(author, changes);
+    }
+
+    fn write_as(&mut self, author: &str, mut changes: Vec<Change>) {
         for change in &mut changes {
             if let Change::Put { object: Object::Service(service), .. } = change {
                 record_revision(&self.state, Arc::make_mut(service), author, self.time.now);
@@ -127,7 +136,34 @@ impl World {
 
     /// Writes services as the docker CLI does.
     pub(crate) fn update(&mut self, file: &str) {
-        parse(file).into_iter().for_each(|service| self.put(service.spec, "bob"));
+        parse(file).into_iter().for_each(|service| self.put(service.spec, PayloadVersions::new(), "bob"));
+    }
+
+    /// Returns a cluster with the external secret that the word `secret` names.
+    pub(crate) fn with_secret() -> Self {
+        let mut world = Self::new();
+        let now = world.time.now;
+        let spec = PayloadSpec { name: "key".into(), data: vec![1].into(), ..PayloadSpec::default() };
+        let secret = Secret { id: secret_id(), version: Version::default(), created_at: now, updated_at: now, spec };
+        world.apply(Actor::Operator, vec![Change::create(Object::Secret(Arc::new(secret)))]);
+        world
+    }
+
+    pub(crate) fn rotate_secret(&mut self) {
+        self.apply(Actor::Operator, swarm_planner::replace_payload_data(&self.state, secret_id().into(), None).1);
+        self.run_for(30);
+    }
+
+    /// Returns the version of the secret for the canary, if one exists, and then for the replicas.
+    pub(crate) fn secret_versions(&self, name: &str) -> Vec<u64> {
+        let specs = self.state.service_named(name).expect("the service exists").active_specs();
+        specs.map(|stored| PayloadVersionId::selected(secret_id().into(), &stored.payload_versions).number).collect()
+    }
+
+    pub(crate) fn roll_back_service(&mut self, name: &str) {
+        let changes = swarm_planner::rollback_service(self.state.service_named(name).expect("the service exists"), self.time.now);
+        self.write_as("bob", changes.expect("a previous spec"));
+        self.run_for(30);
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
@@ -249,6 +285,9 @@ impl World {
         self.advance();
         let plan = Planner::new(&self.state).leading_since(self.time.leader_since).plan(&self.state, self.time.now, &mut self.ids);
         self.apply(Actor::Planner, plan.changes);
+        for batch in swarm_planner::plan_payloads(&self.state, self.time.now, &mut self.ids).batches {
+            self.apply(batch.by, batch.changes);
+        }
         self.advance();
     }
 
@@ -305,7 +344,7 @@ impl StackWriter for World {
     }
 
     fn put_services(&mut self, services: &[RevisionService], _: Option<&PayloadVersions>) -> Result<(), Infallible> {
-        services.iter().for_each(|service| self.put(ServiceSpec::clone(&service.spec), "ann"));
+        services.iter().for_each(|service| self.put(ServiceSpec::clone(&service.spec), service.payload_versions.clone(), "ann"));
         Ok(())
     }
 
@@ -314,6 +353,6 @@ impl StackWriter for World {
     }
 
     fn make_payload_current(&mut self, _: PayloadId, _: u64) -> Result<(), Infallible> {
-        unreachable!("these stacks have no secrets")
+        unreachable!("these stacks own no secrets")
     }
 }
