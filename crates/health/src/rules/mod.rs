@@ -33,6 +33,7 @@ const RULES: &[(&str, Rule)] = &[
     ("sidecar", Rule::Service(workloads::check_primary)),
     ("placement", Rule::Service(workloads::check_affinities)),
     ("autoscale", Rule::Service(workloads::check_autoscaling)),
+    ("secret", Rule::Service(workloads::check_rotations)),
     ("grants", Rule::Service(workloads::check_grants)),
     ("deployment", Rule::Cluster(deployment::check_deployments)),
     ("budget", Rule::Cluster(stacks::check_budgets)),

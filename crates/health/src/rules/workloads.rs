@@ -1,4 +1,4 @@
-//! Finds the problems of schedules, sidecars, placement, volumes and devices.
+//! Finds the problems of schedules, sidecars, placement, secrets, volumes and devices.
 
 use crate::{
     Kind, Observations, Problem, Reason, Reference, has_container, node_name,
@@ -6,9 +6,11 @@ use crate::{
 };
 use std::time::Duration;
 use swarm_access::View;
-use swarm_planner::{device_statuses, ended_by_itself, move_status, unresolved_affinities};
+use swarm_planner::{
+    device_statuses, due_payload_versions, ended_by_itself, move_status, rotated_version, runs_on_update, unresolved_affinities,
+};
 use swarm_state::{Node, Service, VolumeMove};
-use swarm_types::{TaskState, Timestamp, schedule::RunState, sidecar::primary_name, volumes::MovePhase};
+use swarm_types::{PIN_LABEL, TaskState, Timestamp, schedule::RunState, sidecar::primary_name, volumes::MovePhase};
 
 /// `docker stack deploy` creates services in any order, and needs less time for all of them.
 const REFERENCE_GRACE: Duration = Duration::from_secs(30);
@@ -42,6 +44,27 @@ pub(super) fn check_grants(inputs: &Observations<'_>, service: &Service) -> Opti
     let title = format!("{} is held back by the policy of its stack", service.current.spec.name);
     let advice = "Its tasks keep running. Change the policy, or deploy the service within it.";
     Some(Problem::of_service(service, inputs.now, title, &denial.0, advice))
+}
+
+/// Finds a service that keeps a revoked version without a pin, and will not follow the rotation by itself.
+pub(super) fn check_rotations(Observations { view, now, .. }: &Observations<'_>, service: &Service) -> Option<Problem> {
+    let state = &view.state;
+    let spec = &service.current.spec;
+    if spec.labels.contains_key(PIN_LABEL) || runs_on_update(service) || service.canary.is_some() {
+        return None;
+    }
+    let due = due_payload_versions(state, service);
+    let versions = due.as_ref().unwrap_or(&service.current.payload_versions);
+    let revoked = spec.task_template.payloads(versions).find(|id| rotated_version(state, id.payload, id.number).is_some())?;
+    let name = &spec.name;
+    let secret = &state.payload(revoked.payload)?.name;
+    let title = format!("{name} stays on a replaced version of the secret {secret}");
+    let cause = format!("a rollback has rejected the rotation, so it keeps version {}", revoked.number);
+    let advice = format!(
+        "If the new data is wrong, run `swarm secret update {secret} FILE` with other data. \
+         To try it again, run `swarm service update --pin old {name}` and then `swarm service update --pin '' {name}`."
+    );
+    Some(Problem::of_service(service, *now, title, &cause, &advice))
 }
 
 pub(super) fn check_last_run(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {

@@ -4,5 +4,6 @@
 mod alerts;
 mod pages;
 mod problems;
+mod secrets;
 mod workloads;
 mod world;
