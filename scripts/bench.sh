@@ -2,8 +2,9 @@
 # Builds release binaries and runs the benchmarks against Docker Swarm, Nomad, etcd and earlier builds.
 # usage: bench.sh [ROW]...
 #
-# SWARM_BASELINE_DIR (outage, failover, idle), SWARM_CURVE_BASELINE_DIR and SWARM_PROXY_BASELINE_DIR (distance) name the finished programs
-# of an earlier build. An empty value leaves that build out. MINUTES and BUSY_LOOPS set the duration and the load of the soak.
+# SWARM_BASELINE_DIR (outage, failover, idle), SWARM_CURVE_BASELINE_DIR and SWARM_PROXY_BASELINE_DIR (distance, proxy) name the
+# finished programs of an earlier build. An empty value leaves that build out.
+# MINUTES and BUSY_LOOPS set the duration and the load of the soak.
 set -eu
 
 cd "$(dirname "$0")/.."

@@ -6,7 +6,7 @@ mod servers;
 pub(super) mod uploads;
 
 use crate::benchmark::{Benchmark, Options};
-use crate::{report::Measurement, usage::ResourceUsage};
+use crate::{baseline, report::Measurement, usage::ResourceUsage};
 use anyhow::{Result, ensure};
 use servers::{HOST, Product, Server, Site};
 use std::{process::Command, time::Duration};
@@ -30,21 +30,28 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     site.spec.max_connections_per_client = 6000;
     let _task = site.start_task()?;
     let rounds = if options.quick { 1 } else { 5 };
+    let programs = baseline::find_programs("SWARM_PROXY_BASELINE_DIR");
     let mut samples = [Product::Traefik, Product::Haproxy, Product::Swarm].map(|product| (product, Vec::new()));
+    let mut baseline_figures = Vec::new();
     for _ in 0..rounds {
         for (product, figures) in &mut samples {
             figures.push(measure_round(&site, *product)?);
         }
+        if let Some(programs) = &programs {
+            baseline_figures.push(measure_round(&site, Product::Baseline(programs))?);
+        }
     }
     let mut lines = Vec::new();
     for (index, (label, unit, traefik_max, haproxy_max)) in ROWS.into_iter().enumerate() {
-        let [traefik, haproxy, ours] = samples.each_mut().map(|(_, figures)| {
+        let median = |figures: &mut [[f64; 5]]| {
             figures.sort_by(|a, b| a[index].total_cmp(&b[index]));
             figures[rounds / 2][index]
-        });
+        };
+        let [traefik, haproxy, ours] = samples.each_mut().map(|(_, figures)| median(figures));
+        let change = programs.as_ref().map(|_| format!(", {:.2} × the baseline", ours / median(&mut baseline_figures))).unwrap_or_default();
         lines.push(Measurement {
             label: format!("{label}, median of {rounds}"),
-            ours: format!("{ours:.1} {unit}"),
+            ours: format!("{ours:.1} {unit}{change}"),
             ratio: format!("{:.2} × Traefik ({traefik:.1}), {:.2} × HAProxy ({haproxy:.1})", ours / traefik, ours / haproxy),
             target: format!("≤ {traefik_max} × Traefik{}", haproxy_max.map(|max| format!(", ≤ {max} × HAProxy")).unwrap_or_default()),
             reached: Some(ours <= traefik * traefik_max && haproxy_max.is_none_or(|max| ours <= haproxy * max)),
