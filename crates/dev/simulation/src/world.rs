@@ -385,7 +385,8 @@ impl World {
             if states.borrow().applied() > self.newest.applied() {
                 let state = states.borrow().clone();
                 checks::check(&self.newest, &state)?;
-                trouble::check_change(self, &state)?;
+                let engines = self.hosts.iter().map(|host| &host.agent_setup.engine);
+                trouble::check_change(&self.newest, &state, &self.hosts[0].manager_setup.webhook, engines)?;
                 deployer::check_user_data(&self.newest, &state)?;
                 self.newest = state;
             }

@@ -2,12 +2,11 @@
 //!
 //! The rules use neither admission nor its marks: they recognize the deployer's images and configs by their text.
 
-use super::{NODES, World};
 use crate::{
-    client::{self, call_as},
+    client::call_as,
     intruder,
     net::Connector,
-    topology::{addr, node_id},
+    topology::{NODES, addr, node_id},
 };
 use serde_json::{Value, json};
 use std::{
@@ -40,14 +39,11 @@ const DECISION_LAG: u64 = 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The clients remove their services after the faults, because the cluster may be left without a worker.
-pub(super) fn start_clients(world: &World) {
-    let admin = Client { connector: client::connector(&world.net, "wiki"), subject: Subject::Local };
-    let has_ended = Arc::clone(&world.operator.heal);
-    world.clients.spawn(async move {
-        let deployer = Client { subject: repeat(|| admin.create_deployer()).await, connector: admin.connector.clone() };
-        futures_util::future::join(admin.send_commands(&has_ended), deployer.send_commands(&has_ended)).await;
-        repeat(|| admin.remove_services()).await;
-    });
+pub(super) async fn run_clients(connector: Connector, has_ended: Arc<AtomicBool>) {
+    let admin = Client { connector, subject: Subject::Local };
+    let deployer = Client { subject: repeat(|| admin.create_deployer()).await, connector: admin.connector.clone() };
+    futures_util::future::join(admin.send_commands(&has_ended), deployer.send_commands(&has_ended)).await;
+    repeat(|| admin.remove_services()).await;
 }
 
 /// Checks the step from one committed state to a later one.

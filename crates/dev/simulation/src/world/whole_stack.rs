@@ -52,7 +52,7 @@ pub(super) fn check_all_features(world: &mut World) -> Result<(), String> {
     });
     world.until(HEAL_TIMEOUT, "the stack has written no data", has_data)?;
     start_tx.send(()).expect("the deployer waits");
-    super::deployer::start_clients(world);
+    world.clients.spawn(super::deployer::run_clients(client::connector(&world.net, "wiki"), Arc::clone(&world.operator.heal)));
     for _ in 0..FAULT_PHASES {
         let nano_cpus = [10_000_000, 2_000_000_000][world.rng.below(2)];
         world.hosts.iter().for_each(|host| host.agent_setup.task_nano_cpus.store(nano_cpus, Ordering::Relaxed));

@@ -1,19 +1,24 @@
 //! Checks alerts, logins, rotations and verdicts at each change of the state.
 
-use crate::{host::webhook::Webhook, world::World};
+use crate::host::{engine::Engine, webhook::Webhook};
 use swarm_planner::{is_up_to_date, replicas, rotated_version};
 use swarm_state::{Service, State};
 use swarm_types::{PayloadVersionId, Severity, access::stack_of, deploy::Outcome, sidecar::is_sidecar};
 
-/// `new` follows the newest state of the world. Only the world of all features has a channel.
-pub(in crate::world) fn check_change(world: &World, new: &State) -> Result<(), String> {
+/// Only the world of all features has a channel.
+pub(in crate::world) fn check_change<'a>(
+    old: &State,
+    new: &State,
+    webhook: &Webhook,
+    engines: impl Iterator<Item = &'a Engine>,
+) -> Result<(), String> {
     if new.alerts().settings().is_none() {
         return Ok(());
     }
-    check_alerts(&world.newest, new, &world.hosts[0].manager_setup.webhook)?;
-    check_logins(world)?;
-    check_rotations(&world.newest, new)?;
-    check_verdicts(&world.newest, new)
+    check_alerts(old, new, webhook)?;
+    check_logins(old, engines)?;
+    check_rotations(old, new)?;
+    check_verdicts(old, new)
 }
 
 /// A confirmed message has arrived, and its alert closes only after the all-clear has arrived.
@@ -30,10 +35,10 @@ fn check_alerts(old: &State, new: &State, webhook: &Webhook) -> Result<(), Strin
 }
 
 /// Only the tasks of a stack get its login.
-fn check_logins(world: &World) -> Result<(), String> {
-    for engine in world.hosts.iter().map(|host| &host.agent_setup.engine) {
-        for task in engine.running().into_iter().filter_map(|id| world.newest.task(id)) {
-            if let Some((user, spec)) = engine.registry_user(task.id).zip(world.newest.spec(task.spec))
+fn check_logins<'a>(state: &State, engines: impl Iterator<Item = &'a Engine>) -> Result<(), String> {
+    for engine in engines {
+        for task in engine.running().into_iter().filter_map(|id| state.task(id)) {
+            if let Some((user, spec)) = engine.registry_user(task.id).zip(state.spec(task.spec))
                 && stack_of(&spec.service_labels).is_none_or(|stack| !user.starts_with(stack))
             {
                 return Err(format!("{} was pulled with the login of {user}", spec.service_name));
