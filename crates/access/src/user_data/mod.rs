@@ -1,7 +1,7 @@
 //! Keeps *user data* within the grants, whichever client or controller uses it later. User data is a spec, or a version of a secret or
 //! config, from a client that is no admin of the cluster. `authors.rs` marks it.
 //!
-//! Invariant: a change that [extends the use](extends_use) of user data passes [`check_user_data`] with the policy of that moment. A
+//! Invariant: a change that extends the use of user data passes [`check_user_data`] with the policy of that moment. A
 //! restart and a smaller count extend nothing, so a revoked grant causes no outage.
 
 mod authors;
