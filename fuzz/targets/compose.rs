@@ -6,10 +6,12 @@ use swarm_compose::{LoadOptions, Source, decode_text, load};
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let Ok(text) = decode_text(input.to_vec()) else { return };
     let options = LoadOptions {
+        dialect: Default::default(),
         variables: &|name| (name == "SET").then(|| "1".to_owned()),
         // Every other YAML file has the same content, which exercises the cycles of `include` and `extends`.
         read: &|path| Ok(if path.extension().is_some_and(|extension| extension == "yml") { input.to_vec() } else { b"A=1\n".to_vec() }),
-        interpolate: true, budget: swarm_compose::Budget::default(),
+        interpolate: true,
+        budget: swarm_compose::Budget::default(),
         profiles: &[],
     };
     if let Ok(project) = load(&[Source { name: "stack.yml".to_owned(), dir: "/stack".into(), text }], &options) {

@@ -96,7 +96,14 @@ pub(super) async fn list_deployed_specs(stack: &str, cli: &Cli) -> CliResult<BTr
 
 /// Gives the compose loader access to this host's environment variables and files.
 pub(super) fn load_options(profiles: &[String]) -> LoadOptions<'_> {
-    LoadOptions { variables: &process_variable, read: &read, interpolate: true, budget: swarm_compose::Budget::default(), profiles }
+    LoadOptions {
+        dialect: Default::default(),
+        variables: &process_variable,
+        read: &read,
+        interpolate: true,
+        budget: swarm_compose::Budget::default(),
+        profiles,
+    }
 }
 
 /// The loader may ask for a file several times, and a pipe such as `/dev/stdin` yields its content only once.

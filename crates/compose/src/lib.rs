@@ -12,6 +12,7 @@
 
 mod budget;
 mod decode;
+mod dialect;
 pub mod env_file;
 mod error;
 mod lenient_syntax;
@@ -29,6 +30,7 @@ mod yaml;
 
 pub use budget::Budget;
 pub use decode::decode_text;
+pub use dialect::Dialect;
 pub use error::ComposeError;
 pub use load::{LoadError, Source, load};
 pub use options::{LoadOptions, Lookup, ReadFile};

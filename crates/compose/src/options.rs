@@ -1,6 +1,7 @@
 //! The caller's settings, and its callbacks for files and environment variables.
 
 use crate::budget::Budget;
+use crate::dialect::Dialect;
 use std::path::Path;
 
 /// Looks up an environment variable.
@@ -11,6 +12,7 @@ pub type ReadFile<'a> = &'a dyn Fn(&Path) -> Result<Vec<u8>, String>;
 
 #[derive(Clone, Copy)]
 pub struct LoadOptions<'a> {
+    pub dialect: Dialect,
     pub variables: Lookup<'a>,
     /// Reads the files that compose files refer to.
     pub read: ReadFile<'a>,

@@ -1,6 +1,7 @@
 //! The merged compose files, and the resolution of paths in them.
 
 use crate::LoadOptions;
+use crate::dialect::DialectDifferences;
 use serde_norway::Mapping;
 use std::path::{Component, Path, PathBuf};
 
@@ -14,6 +15,7 @@ pub struct Project {
     pub(crate) dir: PathBuf,
     /// The warnings of the stack include these. They may also explain why the conversion fails.
     pub warnings: Vec<String>,
+    pub(crate) dialect_differences: DialectDifferences,
     /// The options whose keys the conversion applies. A loaded project has none.
     pub host_options: Vec<swarm_types::host_access::HostOption>,
 }

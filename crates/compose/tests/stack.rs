@@ -25,8 +25,14 @@ fn variable(name: &str) -> Option<String> {
 }
 
 fn with<T>(texts: &[&str], run: impl FnOnce(swarm_compose::Project, &LoadOptions<'_>) -> T) -> Result<T, String> {
-    let load_options =
-        LoadOptions { variables: &variable, read: &read, interpolate: true, budget: swarm_compose::Budget::default(), profiles: &[] };
+    let load_options = LoadOptions {
+        dialect: Default::default(),
+        variables: &variable,
+        read: &read,
+        interpolate: true,
+        budget: swarm_compose::Budget::default(),
+        profiles: &[],
+    };
     let source = |(at, text): (usize, &&str)| Source { name: format!("{at}.yml"), dir: PathBuf::from("/app"), text: (*text).to_owned() };
     let sources: Vec<Source> = texts.iter().enumerate().map(source).collect();
     let project = load(&sources, &load_options).map_err(|error| error.to_string())?;

@@ -56,7 +56,9 @@ pub fn load(sources: &[Source], load_options: &LoadOptions<'_>) -> std::result::
     let result = ProjectLoader { scope: &scope, warnings: &mut warnings }.load_sources(sources);
     let warnings = warnings.into_messages();
     match result {
-        Ok((version, tree)) => Ok(Project { version, tree, dir, warnings, host_options: Vec::new() }),
+        Ok((version, tree)) => {
+            Ok(Project { version, tree, dir, warnings, dialect_differences: Default::default(), host_options: Vec::new() })
+        }
         Err(error) => Err(LoadError { error, warnings }),
     }
 }
@@ -247,8 +249,14 @@ mod tests {
     pub(super) fn load_texts(texts: &[&str]) -> std::result::Result<Project, LoadError> {
         let sources = texts.iter().map(|text| Source { name: "a.yml".into(), dir: PathBuf::new(), text: (*text).into() });
         let variables = &|name: &str| (name == "TAG").then(|| "2".to_owned());
-        let options =
-            LoadOptions { variables, read: &|_| Err(String::new()), interpolate: true, profiles: &[], budget: Default::default() };
+        let options = LoadOptions {
+            dialect: Default::default(),
+            variables,
+            read: &|_| Err(String::new()),
+            interpolate: true,
+            profiles: &[],
+            budget: Default::default(),
+        };
         load(&Vec::from_iter(sources), &options)
     }
 
@@ -266,8 +274,14 @@ mod tests {
             })
             .collect();
         let profiles: Vec<String> = profiles.iter().map(|profile| (*profile).to_owned()).collect();
-        let load_options =
-            LoadOptions { variables: &|_| None, read: &read, interpolate: true, profiles: &profiles, budget: crate::Budget::default() };
+        let load_options = LoadOptions {
+            dialect: Default::default(),
+            variables: &|_| None,
+            read: &read,
+            interpolate: true,
+            profiles: &profiles,
+            budget: crate::Budget::default(),
+        };
         let project = load(&sources, &load_options).map_err(|error| error.to_string())?;
         Ok(serde_norway::to_string(&project.tree["services"]).expect("writing succeeds"))
     }

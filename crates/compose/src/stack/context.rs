@@ -1,6 +1,7 @@
 //! Names, labels and looks up the objects of a stack during the conversion.
 
 use crate::budget::copy_cost;
+use crate::dialect::{Dialect, DialectDifferences};
 use crate::error::Result;
 use crate::node::Node;
 use crate::{LoadOptions, Project};
@@ -18,9 +19,20 @@ pub(crate) struct StackContext<'a> {
     pub(super) sections: BTreeMap<&'static str, BTreeMap<String, Node<'a>>>,
     pub(super) project: &'a Project,
     pub(super) load_options: &'a LoadOptions<'a>,
+    pub(super) dialect_differences: DialectDifferences,
 }
 
 impl StackContext<'_> {
+    pub(crate) fn is_compose(&self) -> bool {
+        self.load_options.dialect == Dialect::Compose
+    }
+
+    /// Like [`Self::is_compose`], for a rule that changes this project. Without `--compose`, the one warning about the flag names
+    /// `subject`: a key or a few words, such as `tmpfs` or `relative binds`, and never a value. Equal subjects appear once.
+    pub(crate) fn follows_compose(&self, subject: impl Into<String>) -> bool {
+        self.dialect_differences.follows_compose(self.load_options.dialect, subject)
+    }
+
     /// Prefixes `key` with the stack's name.
     pub(super) fn scoped_name(&self, key: &str) -> String {
         format!("{}_{key}", self.namespace)

@@ -178,6 +178,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     }
     warnings.extend(restart_warnings(context)?);
     warnings.extend(external_name_warnings(context)?);
+    warnings.extend(context.dialect_differences.warning());
     Ok(warnings)
 }
 

@@ -87,7 +87,8 @@ impl Upload<'_> {
         let lookup = |name: &str| variables.get(name).filter(|value| pay(&|| text_cost(value)).is_ok()).cloned();
         let profiles = variables.get("COMPOSE_PROFILES").into_iter().flat_map(|list| list.split(','));
         let profiles: Vec<_> = profiles.map(|name| budget.charge(|| COST_MAX / 1000).map(|()| name.to_owned())).collect::<Result<_>>()?;
-        let options = LoadOptions { variables: &lookup, read: &read, interpolate: true, profiles: &profiles, budget };
+        let options =
+            LoadOptions { dialect: Default::default(), variables: &lookup, read: &read, interpolate: true, profiles: &profiles, budget };
         let source = Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.clone() };
         let mut project = load(&[source], &options).map_err(|failure| failure.error)?;
         let services = Node::new("services", project.tree.get("services").unwrap_or(&Value::Null));

@@ -35,7 +35,8 @@ impl Case {
     pub(crate) fn load(&self) -> Result<(Fields, Vec<String>), String> {
         let variables = &|name: &str| SHELL.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
         let read = &|path: &Path| fs::read(path).map_err(|error| error.to_string());
-        let options = LoadOptions { variables, read, interpolate: true, profiles: &[], budget: Default::default() };
+        let options =
+            LoadOptions { dialect: Default::default(), variables, read, interpolate: true, profiles: &[], budget: Default::default() };
         let project = load(&self.sources, &options).map_err(|error| error.to_string())?;
         let text = project.to_yaml(&options).map_err(|error| error.to_string())?;
         Ok((parse_fields(&self.hide_dir(&text).replace("$$", "$")), project.warnings.iter().map(|text| self.hide_dir(text)).collect()))

@@ -132,7 +132,14 @@ async fn the_plan_is_empty_after_each_example() {
         // The walkthroughs create the secrets.
         let text = std::fs::read_to_string(&file).unwrap().replace("{external: true}", "{file: missing}");
         let read = |path: &Path| Ok(std::fs::read(path).unwrap_or_else(|_| SECRET_VALUES[0].into()));
-        let options = LoadOptions { variables: &|_| None, read: &read, interpolate: true, profiles: &[], budget: Budget::default() };
+        let options = LoadOptions {
+            dialect: Default::default(),
+            variables: &|_| None,
+            read: &read,
+            interpolate: true,
+            profiles: &[],
+            budget: Budget::default(),
+        };
         let source = Source { name: file.display().to_string(), dir: file.parent().unwrap().to_owned(), text };
         let mut stack = swarm_compose::load(&[source], &options).unwrap().stack("shop", &options).unwrap();
         // The nodes of the test have neither the labels nor the resources that the examples ask for.

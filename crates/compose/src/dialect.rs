@@ -1,0 +1,33 @@
+//! Decides whether a file means what it means for `docker stack` or for Compose, and reports where that matters.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// The tool whose meaning a file has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// `docker stack`.
+    #[default]
+    Stack,
+    /// Compose 5, selected by `--compose`.
+    Compose,
+}
+
+/// The parts of a project that `--compose` would change.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DialectDifferences(RefCell<BTreeSet<String>>);
+
+impl DialectDifferences {
+    /// Whether Compose's rule applies. If not, the warning names `subject`. Call it only where the rule changes the result.
+    pub(crate) fn follows_compose(&self, dialect: Dialect, subject: impl Into<String>) -> bool {
+        if dialect == Dialect::Stack {
+            self.0.borrow_mut().insert(subject.into());
+        }
+        dialect == Dialect::Compose
+    }
+
+    pub(crate) fn warning(&self) -> Option<String> {
+        let subjects = Vec::from_iter(self.0.borrow().iter().cloned()).join("; ");
+        (!subjects.is_empty()).then(|| format!("Reading the file as `docker stack` does. With --compose, these would differ: {subjects}"))
+    }
+}
