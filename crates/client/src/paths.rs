@@ -100,6 +100,8 @@ pub const LIST_AUDIT_RECORDS: &str = "/swarm/audit";
 pub const LIST_CLUSTER_VOLUMES: &str = "/swarm/volumes";
 /// `GET`: List the versions of configs that services run.
 pub const LIST_CONFIG_VERSIONS: &str = "/swarm/config-versions";
+/// `GET`: List the DNS zones for ACME challenges.
+pub const LIST_DNS_ZONES: &str = "/swarm/dns-zones";
 /// `GET`: List the counted devices of a node.
 pub fn list_node_devices(id: &str) -> String {
     format!("/swarm/nodes/{}/devices", percent_encode(id))
@@ -176,6 +178,10 @@ pub const RECORD_VOLUME_IMPORT: &str = "/swarm/volume-imports";
 pub fn remove_alert_channel(id: &str) -> String {
     format!("/swarm/alerts/{}", percent_encode(id))
 }
+/// `DELETE`: Remove a DNS zone.
+pub fn remove_dns_zone(id: &str) -> String {
+    format!("/swarm/dns-zones/{}", percent_encode(id))
+}
 /// `DELETE`: Remove the login to a registry.
 pub fn remove_registry_login(id: &str) -> String {
     format!("/swarm/registries/{}", percent_encode(id))
@@ -233,6 +239,10 @@ pub fn start_run(id: &str) -> String {
 /// `GET`: Start an exec with a TTY on a WebSocket.
 pub fn start_terminal(id: &str) -> String {
     format!("/exec/{}/ws", percent_encode(id))
+}
+/// `POST`: Store or replace a DNS zone.
+pub fn store_dns_zone(id: &str) -> String {
+    format!("/swarm/dns-zones/{}", percent_encode(id))
 }
 /// `POST`: Store or replace the login to a registry.
 pub fn store_registry_login(id: &str) -> String {

@@ -48,6 +48,7 @@ pub use ids::*;
 pub use mount::*;
 pub use network::*;
 pub use node::*;
+pub use objects::dns_zone::{DnsProvider, DnsVariables, DnsZoneSpec, DnsZoneStatus, InvalidDnsZone};
 pub use objects::metadata::{Labels, STACK_IMAGE_LABEL, STACK_LABEL, Version, is_default};
 pub use objects::proxy::{AcmeSpec, CERTIFICATE_LABEL, ProxySpec, ROUTE_LABEL, is_request_label};
 pub use objects::tunnel::TunnelEndpoint;
