@@ -60,6 +60,8 @@ pub fn export_volume(id: &str) -> String {
 pub fn forget_volume(id: &str) -> String {
     format!("/swarm/volumes/{}/forget", percent_encode(id))
 }
+/// `POST`: Store settings, zones and certificates of the proxy in one write.
+pub const IMPORT_ROUTES: &str = "/swarm/routes/import";
 /// `POST`: Fill a new or empty volume from a tar archive.
 pub fn import_volume(id: &str) -> String {
     format!("/swarm/volumes/{}/import", percent_encode(id))

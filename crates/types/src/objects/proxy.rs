@@ -1,7 +1,9 @@
 //! Defines the cluster's settings for the built-in reverse proxy. Docker has no such settings.
 
+use crate::{Labels, text_enum::text_enum};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A secret with this label holds a certificate chain and its private key in PEM, which the proxy serves.
 pub const CERTIFICATE_LABEL: &str = "swarm.certificate";
@@ -36,9 +38,60 @@ pub struct ProxySpec {
     pub max_connections_per_client: u32,
     #[serde(rename = "ACME")]
     pub acme: AcmeSpec,
+    /// An update without this field keeps the stored value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entry_points: Option<EntryPoints>,
+    /// The options of the middlewares that belong to no service, as `NAME@file.TYPE.OPTION` or `NAME@swarm.TYPE.OPTION`. An update
+    /// without this field keeps the stored value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub middlewares: Option<Labels>,
 }
 
 impl ProxySpec {
+    /// Keeps the `stored` settings that an older client omits. The first settings of a swarm get the defaults of this release.
+    pub fn inherit(&mut self, stored: Option<&Self>) {
+        if let Some(stored) = stored {
+            self.entry_points = self.entry_points.take().or_else(|| stored.entry_points.clone());
+            self.middlewares = self.middlewares.take().or_else(|| stored.middlewares.clone());
+        } else {
+            self.entry_points.get_or_insert_default().default.get_or_insert(DefaultEntryPoints::Both);
+        }
+    }
+
+    #[must_use]
+    pub fn entry_points(&self) -> &EntryPoints {
+        static UNSET: std::sync::LazyLock<EntryPoints> = std::sync::LazyLock::new(EntryPoints::default);
+        self.entry_points.as_ref().unwrap_or(&UNSET)
+    }
+
+    /// Returns `NAME@PROVIDER` of each middleware in the settings.
+    #[must_use]
+    pub fn middleware_names(&self) -> BTreeSet<&str> {
+        self.middlewares.iter().flatten().filter_map(|(key, _)| Some(Self::split_middleware_key(key)?.0)).collect()
+    }
+
+    /// Splits a key of `middlewares` into `NAME@PROVIDER` and `TYPE.OPTION`.
+    #[must_use]
+    pub fn split_middleware_key(key: &str) -> Option<(&str, &str)> {
+        let (name, rest) = key.split_once('@')?;
+        let (provider, option) = rest.split_once('.')?;
+        let is_name = !name.is_empty() && !name.contains(char::is_uppercase);
+        (is_name && matches!(provider, "file" | "swarm")).then(|| (&key[..=name.len() + provider.len()], option))
+    }
+
+    pub fn remove_middleware(&mut self, name: &str) {
+        if let Some(options) = &mut self.middlewares {
+            options.retain(|key, _| Self::split_middleware_key(key).is_none_or(|(own, _)| own != name));
+        }
+    }
+
+    /// Whether a manager of 0.1 would drop a guard or a redirect. Without the default `both`, it only serves fewer requests.
+    pub(crate) fn needs_release_0_2(&self) -> bool {
+        let entry_points = self.entry_points();
+        let default = entry_points.default.filter(|default| *default != DefaultEntryPoints::Https);
+        *entry_points != EntryPoints { default, ..EntryPoints::default() } || !self.middleware_names().is_empty()
+    }
+
     /// Returns both ports in the type of published ports.
     #[must_use]
     pub fn ports(&self) -> [u32; 2] {
@@ -59,7 +112,54 @@ impl Default for ProxySpec {
             max_connections: 16_384,
             max_connections_per_client: 512,
             acme: AcmeSpec::default(),
+            entry_points: None,
+            middlewares: None,
         }
+    }
+}
+
+/// The settings that Traefik keeps in its static configuration. The proxy has one entry point for each of its two ports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EntryPoints {
+    /// Serves the routers that name neither an entry point nor TLS. Settings from 0.1 have `None`, which is `http` with a warning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default: Option<DefaultEntryPoints>,
+    pub redirect: HttpsRedirect,
+    #[serde(rename = "HTTP")]
+    pub http: EntryPoint,
+    #[serde(rename = "HTTPS")]
+    pub https: EntryPoint,
+    /// The values of `tls.options` that require no client certificate, in lower case. Other values close a route.
+    #[serde(rename = "TLSOptions")]
+    pub tls_options: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EntryPoint {
+    /// The names by which routers select it. Empty accepts the usual ones, such as `web` or `websecure`.
+    pub names: Vec<String>,
+    /// These precede the middlewares of each route.
+    pub middlewares: Vec<String>,
+}
+
+text_enum! {
+    #[derive(Default)]
+    DefaultEntryPoints as "default entry point" {
+        #[default] Both = "both",
+        Http = "http",
+        Https = "https",
+    }
+}
+
+text_enum! {
+    /// Whether plain HTTP redirects to HTTPS for Traefik's routers. It always does for `swarm.route`.
+    #[derive(Default)]
+    HttpsRedirect as "redirect" {
+        #[default] Off = "off",
+        Permanent = "permanent",
+        Temporary = "temporary",
     }
 }
 

@@ -95,7 +95,8 @@ impl SwarmSpec {
     /// Returns the flag and the release of the newest setting that an older manager must not drop.
     #[must_use]
     pub fn newest_setting(&self) -> Option<(&'static str, crate::Release)> {
-        (self.encrypt_data_path == Some(true)).then_some(("--encrypt=on", crate::Release::V0_2))
+        let of_proxy = self.proxy.as_ref().filter(|proxy| proxy.needs_release_0_2()).map(|_| "of an entry point or a middleware");
+        (self.encrypt_data_path == Some(true)).then_some("--encrypt=on").or(of_proxy).map(|flag| (flag, crate::Release::V0_2))
     }
 }
 

@@ -1,7 +1,8 @@
-//! Defines the response of `GET /swarm/routes`. Docker has no such endpoint.
+//! Defines the bodies of `/swarm/routes` and `/swarm/routes/import`. Docker has no such endpoints.
 
-use crate::{Finding, Timestamp, text_enum::text_enum};
+use crate::{DnsZoneSpec, Finding, Payload, ProxySpec, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
@@ -49,4 +50,30 @@ text_enum! {
         Acme = "acme",
         #[default] ClusterCa = "cluster-ca",
     }
+}
+
+/// The part of Traefik's configuration that the cluster takes over.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RouteImport {
+    /// Replaces `Proxy` in the spec of the swarm.
+    #[schemars(with = "Option<serde_json::Value>")]
+    pub proxy: Option<Box<ProxySpec>>,
+    pub zones: BTreeMap<String, DnsZoneSpec>,
+    /// Chains with their keys, PEM in Base64, by a name for messages. The leader renews them by ACME.
+    #[schemars(with = "BTreeMap<String, String>")]
+    pub acme_certificates: BTreeMap<String, Payload>,
+    /// Chains with their keys, PEM in Base64, by the name of the secret that stores each.
+    #[schemars(with = "BTreeMap<String, String>")]
+    pub secrets: BTreeMap<String, Payload>,
+}
+
+/// No text has a key, a token or a password hash.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RouteImportPlan {
+    /// The certificates, secrets and zones that differ from the stored ones.
+    pub changes: Vec<String>,
+    /// The unusable parts of the request, and the new problems of routes.
+    pub warnings: Vec<String>,
 }

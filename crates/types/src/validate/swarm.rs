@@ -1,6 +1,6 @@
 //! Completes and validates the cluster spec.
 
-use crate::{Nanos, PortHandover, ProxySpec, SwarmSpec};
+use crate::{EntryPoints, Nanos, PortHandover, ProxySpec, SwarmSpec};
 
 /// The only valid name of a cluster spec.
 const NAME: &str = "default";
@@ -14,6 +14,8 @@ const HEARTBEAT_DEFAULT: Nanos = 5_000_000_000;
 const CERT_EXPIRY_DEFAULT: Nanos = 90 * 24 * 3600 * 1_000_000_000;
 /// A shorter validity would cause constant renewals.
 const CERT_EXPIRY_MIN: Nanos = 3600 * 1_000_000_000;
+/// Each write of the cluster object copies the middlewares.
+const MIDDLEWARE_BYTES_MAX: usize = 256 << 10;
 const PEM_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
 const PEM_PRIVATE_KEY: &str = "PRIVATE KEY-----";
 
@@ -114,7 +116,24 @@ pub fn check_proxy(proxy: &ProxySpec) -> Result<(), InvalidSwarmSpec> {
     let acme = &proxy.acme;
     let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"@,".contains(&byte));
     let is_email = acme.email.split_once('@').is_some_and(|(user, domain)| is_word(user) && is_word(domain));
+    let EntryPoints { http, https, tls_options, .. } = proxy.entry_points();
+    let names = [http, https].into_iter().flat_map(|entry_point| entry_point.names.iter().chain(&entry_point.middlewares));
+    let names = Vec::from_iter(names.chain(tls_options));
+    let options = || proxy.middlewares.iter().flatten();
     let rules = [
+        (
+            names.len() <= 128 && names.iter().all(|name| name.len() <= 128 && name.splitn(2, '@').all(is_word)),
+            "the entry points take at most 128 names of 128 characters, without spaces",
+        ),
+        (
+            !http.names.iter().any(|name| https.names.iter().any(|other| other.eq_ignore_ascii_case(name))),
+            "the two entry points need different names",
+        ),
+        (
+            options().all(|(key, _)| ProxySpec::split_middleware_key(key).is_some()),
+            "an option of a middleware must have the form name@file.TYPE.OPTION",
+        ),
+        (options().map(|(key, value)| key.len() + value.len()).sum::<usize>() <= MIDDLEWARE_BYTES_MAX, "its middlewares exceed 256 KiB"),
         (!proxy.ports().contains(&0) && proxy.http_port != proxy.https_port, "it needs two different ports from 1 to 65535"),
         // The proxy could bind the port while the manager restarts.
         (!proxy.ports().contains(&2377), "port 2377 belongs to the managers"),
