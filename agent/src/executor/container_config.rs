@@ -21,6 +21,7 @@ use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, HealthConfig, Mount, MountType, NetworkId, NodeDevice, NodeId, Platform,
     PortConfig, PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
     access::{ServiceAccount, stack_of},
+    bound_ports::BoundPort,
     host_access::{HostSettings, held_devices, split_cdi_name},
     sidecar::{SidecarSharing, VolumeAccess},
 };
@@ -93,6 +94,8 @@ pub struct ContainerConfig {
     pub host_ports: Vec<PortConfig>,
     /// The host-mode ports that the agent publishes, because the task is on the ingress network.
     pub mesh_ports: Vec<PortConfig>,
+    /// The ports that the engine publishes on one address.
+    pub bound_ports: Vec<BoundPort>,
     pub has_service_account: bool,
     /// Secrets and configs. The worker adds them just before it creates the container.
     pub files: Vec<TaskFile>,
@@ -169,6 +172,7 @@ impl ContainerConfig {
             attachments,
             host_ports,
             mesh_ports,
+            bound_ports: Vec::from_iter(BoundPort::of(&shared.service_labels)),
             has_service_account: ServiceAccount::rights(&shared.service_labels).is_some(),
             files: Vec::new(),
             prefer_offline_image,
@@ -233,8 +237,7 @@ pub fn stop_grace(spec: &ContainerSpec) -> Duration {
     seconds.map_or(DEFAULT_STOP_GRACE, |seconds| Duration::from_secs(seconds.unwrap_or(0)))
 }
 
-#[must_use]
-pub fn host_ports(shared: &SharedSpec) -> Vec<PortConfig> {
+fn host_ports(shared: &SharedSpec) -> Vec<PortConfig> {
     let ports = shared.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     ports.filter(|port| port.publish_mode == PublishMode::Host).cloned().collect()
 }

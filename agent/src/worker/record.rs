@@ -63,7 +63,6 @@ impl Transition {
 impl TaskRecord {
     pub(crate) fn new(task: &AssignedTask, shared: &SharedSpec, node_id: NodeId) -> Self {
         let spec = shared.template.container_spec.as_ref();
-        let ports = container_config::host_ports(shared);
         Self {
             status: TaskStatus { state: task.recorded_state, ..TaskStatus::default() },
             container: None,
@@ -76,7 +75,7 @@ impl TaskRecord {
             name: container_config::container_name(task, shared, node_id),
             grace: spec.map(container_config::stop_grace).unwrap_or_default(),
             devices: held_devices(&task.generic_resources).cloned().collect(),
-            host_ports: ports.iter().filter(|port| port.published_port != 0).map(|port| (port.protocol, port.published_port)).collect(),
+            host_ports: shared.claimed_host_ports(),
         }
     }
 

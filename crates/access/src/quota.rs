@@ -302,7 +302,7 @@ fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -
         (QuotaResource::Replicas, tasks),
         total(QuotaResource::Cpu),
         total(QuotaResource::Memory),
-        (QuotaResource::Ports, spec.endpoint_spec.as_ref().map_or(0, |endpoint| endpoint.ports.len() as u64)),
+        (QuotaResource::Ports, spec.claimed_ports().count() as u64),
     ])
 }
 

@@ -160,6 +160,8 @@ fn placement_advice(filter: Filter) -> &'static str {
         Filter::Plugin => "Install the plugin on a node.",
         Filter::CdiEngine | Filter::MissingDevice | Filter::DeviceInUse => "Free the device, or add a node that has it.",
         Filter::With | Filter::NeverWith => "Change the placement labels of the service, or make room on a node that satisfies them.",
+        Filter::OutdatedAgent => "Upgrade the nodes.",
+        Filter::HostAddress => "Change the address of the port, or make room on the node that has it.",
         Filter::HostPort | Filter::MaxReplicas => "Run fewer replicas, or add a node.",
         Filter::Ready => "Start or activate a node.",
     }

@@ -18,7 +18,7 @@ pub fn is_stopped_by_client(task: &Task) -> bool {
 #[must_use]
 pub fn must_keep_running(state: &State, service: &Service) -> bool {
     let spec = &service.current.spec;
-    spec.endpoint_spec.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
+    spec.claimed_ports().next().is_some()
         || spec.labels.keys().any(|name| is_request_label(name))
         || awaited_conditions(state, service).any(|condition| condition == DependencyCondition::Healthy)
 }

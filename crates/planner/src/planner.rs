@@ -478,6 +478,7 @@ fn is_same_for_placement(old: &Node, new: &Node) -> bool {
     };
     old.role == new.role
         && old.state_since == new.state_since
+        && old.host_addresses == new.host_addresses
         && old.devices == new.devices
         && a.spec == b.spec
         && a.status.state == b.status.state

@@ -18,13 +18,15 @@ pub enum Filter {
     CdiEngine,
     MissingDevice,
     DeviceInUse,
+    OutdatedAgent,
+    HostAddress,
     HostPort,
     MaxReplicas,
     With,
     NeverWith,
 }
 
-pub(crate) const FILTERS: [Filter; 13] = [
+pub(crate) const FILTERS: [Filter; 15] = [
     Filter::Ready,
     Filter::Resource,
     Filter::Plugin,
@@ -34,6 +36,8 @@ pub(crate) const FILTERS: [Filter; 13] = [
     Filter::CdiEngine,
     Filter::MissingDevice,
     Filter::DeviceInUse,
+    Filter::OutdatedAgent,
+    Filter::HostAddress,
     Filter::HostPort,
     Filter::MaxReplicas,
     Filter::With,
@@ -54,6 +58,8 @@ impl Filter {
             Self::CdiEngine => "CDI devices need Docker Engine 28.2",
             Self::MissingDevice => "missing device",
             Self::DeviceInUse => "device already in use",
+            Self::OutdatedAgent => "a port with an address needs release 0.2",
+            Self::HostAddress => "missing address of a port",
             Self::HostPort => "host-mode port already in use",
             Self::MaxReplicas => "max replicas per node limit exceed",
             Self::With => "must run with",

@@ -11,7 +11,8 @@ use swarm_planner::{schedule_status, volume_uses};
 use swarm_state::Service;
 use swarm_types::{
     Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, Timestamp, UpdateState, access::stack_of,
-    autoscale::AutoscalePolicy, host_access::HostOption, schedule::ScheduleStatus, sidecar::is_sidecar, volumes::VolumeUse,
+    autoscale::AutoscalePolicy, bound_ports::BoundPort, host_access::HostOption, schedule::ScheduleStatus, sidecar::is_sidecar,
+    volumes::VolumeUse,
 };
 
 /// A run of a job on 1,000 nodes would otherwise fill the page.
@@ -144,7 +145,7 @@ pub fn detail(
         command: [container.command, container.args].concat(),
         env: container.env,
         labels: spec.labels.clone(),
-        ports: format_ports(&service.endpoint.ports),
+        ports: format_ports(&service.endpoint.ports).into_iter().chain(format_bound_ports(service)).collect(),
         mounts: mounts
             .map(|mount| MountRow { r#type: mount.kind, source: mount.source, target: mount.target, read_only: mount.read_only })
             .collect(),
@@ -201,6 +202,11 @@ impl ServiceRow {
             updated_at: service.updated_at,
         }
     }
+}
+
+fn format_bound_ports(service: &Service) -> impl Iterator<Item = String> {
+    let ports = BoundPort::of(&service.current.spec.labels).into_iter();
+    ports.map(|port| format!("{}->{}/{}", port.published, port.target_port, port.protocol))
 }
 
 /// Merges consecutive ports into ranges. A port in host mode has `host` in the place of `*`.

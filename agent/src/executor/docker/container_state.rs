@@ -71,7 +71,7 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
                 .network_settings
                 .as_ref()
                 .and_then(|network| network.ports.as_ref())
-                .map(open_ports)
+                .map(|ports| open_ports(ports, inspected))
                 .unwrap_or_default()
                 .into_iter()
                 .chain(labelled_ports(inspected))
@@ -130,7 +130,10 @@ fn last_check(state: &ContainerState) -> Option<&HealthcheckResult> {
 }
 
 /// Returns one entry per container port. Engine 20.10 may choose different host ports for IPv4 and IPv6; IPv4 then wins.
-fn open_ports(map: &PortMap) -> Vec<PortConfig> {
+///
+/// Omits the bound ports. The status has no field for an address, so clients and task filters would take them as open on all.
+fn open_ports(map: &PortMap, inspected: &ContainerInspectResponse) -> Vec<PortConfig> {
+    let requested = inspected.host_config.as_ref().and_then(|host| host.port_bindings.as_ref());
     let mut open: BTreeMap<(u32, &str), PortConfig> = BTreeMap::new();
     for (name, bindings) in map {
         let Some((target, protocol)) = name.split_once('/') else {
@@ -139,7 +142,11 @@ fn open_ports(map: &PortMap) -> Vec<PortConfig> {
         let (Ok(target_port), Ok(parsed)) = (target.parse(), protocol.parse()) else {
             continue;
         };
-        let numbers = bindings.iter().flatten().filter_map(|b| Some((is_ipv6(b), number(b)?)));
+        let requested = requested.and_then(|ports| ports.get(name)?.as_deref()).unwrap_or_default();
+        let is_bound = |binding: &PortBinding| {
+            binding.host_ip.as_ref().is_some_and(|ip| !ip.is_empty()) && requested.iter().any(|own| own.host_ip == binding.host_ip)
+        };
+        let numbers = bindings.iter().flatten().filter(|b| !is_bound(b)).filter_map(|b| Some((is_ipv6(b), number(b)?)));
         let Some((_, published_port)) = numbers.min_by_key(|(ipv6, _)| *ipv6) else {
             continue;
         };

@@ -40,7 +40,9 @@ pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: A
     let mut body = ContainerCreateBody {
         hostname: text(&spec.hostname),
         user: text(&spec.user),
-        exposed_ports: list(config.host_ports.iter().chain(&config.mesh_ports).map(port_name).collect()),
+        exposed_ports: list(
+            engine_ports(config).map(|(_, port)| port_name(&port)).chain(config.mesh_ports.iter().map(port_name)).collect(),
+        ),
         tty: flag(spec.tty),
         open_stdin: flag(spec.open_stdin),
         env: list(spec.env.clone()),
@@ -115,7 +117,7 @@ fn host_config(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) 
     let mut mounts = mounts?;
     mounts.extend(setup.resolv_conf.as_deref().filter(|_| spec.mounts.iter().all(|m| m.target != RESOLV_CONF)).map(resolv_conf));
     let mut host = HostConfig {
-        port_bindings: port_bindings(&config.host_ports),
+        port_bindings: port_bindings(config),
         network_mode: setup.names.first().or(config.network.as_ref()).or(setup.default_network.as_ref()).cloned(),
         log_config: config
             .log_driver
@@ -165,13 +167,19 @@ fn port_name(port: &PortConfig) -> String {
     format!("{}/{}", port.target_port, port.protocol)
 }
 
+/// Returns the ports that the engine publishes. A port without an address is open on all.
+fn engine_ports(config: &ContainerConfig) -> impl Iterator<Item = (Option<String>, PortConfig)> {
+    let bound = config.bound_ports.iter().map(|port| (Some(port.published.ip().to_string()), port.to_host_port()));
+    config.host_ports.iter().map(|port| (None, port.clone())).chain(bound)
+}
+
 /// The engine chooses the port if the published port is zero.
-fn port_bindings(ports: &[PortConfig]) -> Option<PortMap> {
+fn port_bindings(config: &ContainerConfig) -> Option<PortMap> {
     let mut bindings = PortMap::new();
-    for port in ports {
+    for (host_ip, port) in engine_ports(config) {
         let host_port = (port.published_port != 0).then(|| port.published_port.to_string());
-        let binding = PortBinding { host_ip: None, host_port };
-        bindings.entry(port_name(port)).or_default().get_or_insert_default().push(binding);
+        let binding = PortBinding { host_ip, host_port };
+        bindings.entry(port_name(&port)).or_default().get_or_insert_default().push(binding);
     }
     (!bindings.is_empty()).then_some(bindings)
 }

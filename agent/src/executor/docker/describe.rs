@@ -108,6 +108,7 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
         engine: EngineDescription {
             unresponsive: false,
             disk_full: false,
+            outdated_agent: false,
             engine_version: info.server_version.unwrap_or_default(),
             labels: info
                 .labels

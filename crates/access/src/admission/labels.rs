@@ -59,6 +59,8 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             (SIDECAR_LABEL | SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL, LabelOwner::Service) => {}
             (name, LabelOwner::Service) if swarm_types::schedule::SCHEDULE_LABELS.contains(&name) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
+            // `check_port` has its rule.
+            (swarm_types::bound_ports::PUBLISH_LABEL, LabelOwner::Service) => {}
             // `check_host_options` has their rule.
             (name, LabelOwner::Service) if HostOption::ALL.iter().any(|option| option.label() == name) => {}
             _ => match routes.check_label(name, value) {

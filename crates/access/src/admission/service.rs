@@ -49,9 +49,8 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
     for config in update_config.iter().chain(rollback_config) {
         let UpdateConfig { parallelism: _, delay: _, failure_action: _, monitor: _, max_failure_ratio: _, order: _ } = config;
     }
-    if let Some(EndpointSpec { mode: _, ports }) = endpoint_spec {
-        ports.iter().for_each(|port| check_port(checker, port));
-    }
+    let (None | Some(EndpointSpec { mode: _, ports: _ })) = endpoint_spec;
+    spec.claimed_ports().for_each(|port| check_port(checker, &port));
 }
 
 fn check_port(checker: &mut Checker<'_>, port: &PortConfig) {

@@ -8,8 +8,7 @@ use swarm_types::{PublishMode, ServiceSpec};
 #[must_use]
 pub fn takes_over(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> bool {
     let host_ports = |spec: &ServiceSpec| {
-        let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
-        let fixed = ports.filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
+        let fixed = spec.claimed_ports().filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
         BTreeSet::from_iter(fixed.map(|port| (port.protocol, port.published_port)))
     };
     swarm_planner::contested_data(state, spec, holder).is_some() || !host_ports(spec).is_disjoint(&host_ports(holder))

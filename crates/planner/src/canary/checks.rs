@@ -38,7 +38,7 @@ pub fn check_canary_spec(spec: &ServiceSpec) -> Result<(), CanaryError> {
     if spec.mode.replicated.is_none() {
         return Err(CanaryError::Mode);
     }
-    if spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports).any(|port| port.publish_mode == PublishMode::Host) {
+    if spec.claimed_ports().any(|port| port.publish_mode == PublishMode::Host) {
         return Err(CanaryError::HostPort);
     }
     check_claims(spec)

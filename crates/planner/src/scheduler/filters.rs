@@ -11,7 +11,7 @@ use crate::{
     specs::template::Template,
     status_text::{FILTERS, NO_NODE},
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 use swarm_state::{Node, State};
 use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, host_access::HostSettings, sidecar::is_sidecar};
 
@@ -25,6 +25,8 @@ pub(crate) struct PlacementRequest<'a> {
     pub(crate) default_log_driver: Option<&'a str>,
     /// The drivers of the node-local networks.
     network_drivers: Vec<&'a str>,
+    /// The addresses of bound ports that some node reports. No node reports those that all have, such as the one of `docker0`.
+    host_addresses: Vec<IpAddr>,
     /// The nodes that the volumes of the task rule out.
     pub(super) excluded_nodes: BTreeSet<NodeId>,
 }
@@ -35,12 +37,14 @@ impl<'a> PlacementRequest<'a> {
         let driver = state.cluster().and_then(|c| c.api.spec.task_defaults.log_driver.as_ref()).map(|d| d.name.as_str());
         let networks = template.spec.template.networks.iter().filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
         let network_drivers = networks.filter(|n| n.spec.is_node_local()).map(|n| n.spec.driver_configuration.name.as_str()).collect();
+        let is_reported = |address: &IpAddr| !address.is_loopback() && state.nodes().any(|node| node.host_addresses.contains(address));
         Self {
             service,
             sidecars: SidecarTemplates::of(state, service),
             template,
             devices,
             network_drivers,
+            host_addresses: template.bound_addresses.iter().copied().filter(is_reported).collect(),
             excluded_nodes: BTreeSet::new(),
             default_log_driver: driver.filter(|name| !name.is_empty()),
         }
@@ -77,6 +81,7 @@ impl<'a> PlacementRequest<'a> {
             })?);
         }
         self.sidecars.check(node, loads, || load.with_reservation(self.template, &generic))?;
+        self.check_bound_ports(node)?;
         if self.template.host_ports.iter().any(|port| load.ports.contains_key(port)) {
             return Err(Filter::HostPort);
         }
@@ -98,6 +103,7 @@ impl<'a> PlacementRequest<'a> {
         let mut templates = self.sidecars.templates().chain([self.template]);
         (is_ready(node) || is_sidecar(&self.template.spec.service_labels))
             && self.has_plugins(node)
+            && self.check_bound_ports(node).is_ok()
             && templates.all(|template| template.fits(node) && runs_on(&template.platforms, &node.api.description.platform))
     }
 
@@ -110,6 +116,13 @@ impl<'a> PlacementRequest<'a> {
             return None;
         }
         load.generic.claim(&total.generic_resources, &required.generic)
+    }
+
+    fn check_bound_ports(&self, node: &Node) -> Result<(), Filter> {
+        if node.api.description.engine.outdated_agent && !self.template.bound_addresses.is_empty() {
+            return Err(Filter::OutdatedAgent);
+        }
+        if self.host_addresses.iter().all(|address| node.host_addresses.contains(address)) { Ok(()) } else { Err(Filter::HostAddress) }
     }
 
     fn has_plugins(&self, node: &Node) -> bool {
@@ -188,7 +201,7 @@ impl Filter {
             Self::Platform => "platform",
             Self::DiskFull => "disk_full",
             Self::CdiEngine | Self::MissingDevice | Self::DeviceInUse => "device",
-            Self::HostPort => "host_port",
+            Self::OutdatedAgent | Self::HostAddress | Self::HostPort => "host_port",
             Self::MaxReplicas => "max_replicas",
             Self::With => "with",
             Self::NeverWith => "never_with",

@@ -55,5 +55,6 @@ fn is_balanced(pass: &PlanningPass<'_>, task: &Task) -> bool {
     let Some(spec) = pass.state.spec(task.spec) else { return false };
     task.can_serve()
         && task.open_ports().is_empty()
+        && !spec.service_labels.contains_key(swarm_types::bound_ports::PUBLISH_LABEL)
         && (template_needs_ingress(spec) || spec.service_labels.keys().any(|name| is_request_label(name)))
 }

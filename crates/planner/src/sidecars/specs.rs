@@ -68,7 +68,7 @@ fn find_primary_setting(spec: &ServiceSpec) -> Option<String> {
     let container = template.container_spec.as_ref()?;
     let placement = template.placement.clone().unwrap_or_default();
     let settings = [
-        ("a published port", spec.endpoint_spec.iter().any(|endpoint| !endpoint.ports.is_empty())),
+        ("a published port", spec.claimed_ports().next().is_some()),
         ("a network", !template.networks.is_empty()),
         ("a hostname", !container.hostname.is_empty()),
         ("a DNS setting", !container.dns_config.iter().all(is_default)),

@@ -5,7 +5,8 @@ use crate::predicates::{is_desired, template_needs_ingress};
 use std::sync::Arc;
 use swarm_state::{State, Task};
 use swarm_types::{
-    EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount, host_access::HostSettings, sidecar::SidecarSharing,
+    EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount, bound_ports::BoundPort, host_access::HostSettings,
+    sidecar::SidecarSharing,
 };
 
 /// Whether an update would keep the task. Canary tasks and the tasks of a deleted service are not up to date.
@@ -59,7 +60,7 @@ impl SpecDiff {
                 .ports
                 .sort_by_key(|port| (port.published_port, port.target_port, port.protocol, port.publish_mode == PublishMode::Host));
             endpoint.mode.get_or_insert(EndpointMode::Vip);
-            endpoint
+            (endpoint, BoundPort::of(&spec.service_labels))
         };
         if ports(old) != ports(new) || template_needs_ingress(old) != template_needs_ingress(new) {
             return Self::Different;

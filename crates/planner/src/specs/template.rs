@@ -6,13 +6,14 @@ use super::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
 use swarm_state::{IdMap, Node, State, Task};
 use swarm_types::{
-    GenericResource, IdSource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, ServiceId, ServiceSpec, SharedSpec,
-    SpecId, TaskSpec, deploy::PayloadVersions, host_access::HostSettings,
+    GenericResource, IdSource, MountType, Platform, PortProtocol, RestartCondition, ServiceId, ServiceSpec, SharedSpec, SpecId, TaskSpec,
+    bound_ports::BoundPort, deploy::PayloadVersions, host_access::HostSettings,
 };
 
 /// The scheduler recurses once for each placement preference, and ignores those beyond this number.
@@ -29,8 +30,9 @@ pub(crate) struct Template {
     pub(crate) generic: GenericRequest,
     /// `None` unless a task needs devices for itself.
     pub(crate) devices: Option<Box<HostSettings>>,
-    /// Host-mode ports with a fixed number.
+    /// Host-mode ports and bound ports with a fixed number.
     pub(crate) host_ports: Vec<HostPort>,
+    pub(crate) bound_addresses: BTreeSet<IpAddr>,
     /// `None` if a constraint is malformed. No node fits in that case.
     constraints: Option<Vec<Constraint>>,
     /// The limit per node. Zero means unlimited.
@@ -71,7 +73,6 @@ impl Template {
         let template = &spec.template;
         let reserved = template.resources.as_ref().and_then(|r| r.reservations.clone()).unwrap_or_default();
         let placement = template.placement.clone().unwrap_or_default();
-        let ports = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
         let host = HostSettings::of(&spec.service_labels);
         let log_driver = template.log_driver.as_ref().map(|d| d.name.clone());
         Self {
@@ -81,11 +82,8 @@ impl Template {
             memory_bytes: reserved.memory_bytes,
             generic: GenericRequest::of(&reserved.generic_resources),
             devices: (host.gpus.is_some() || host.counted_devices().next().is_some()).then(|| Box::new(host)),
-            host_ports: ports
-                .iter()
-                .filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
-                .map(|p| (p.protocol, p.published_port))
-                .collect(),
+            host_ports: spec.claimed_host_ports(),
+            bound_addresses: BoundPort::of(&spec.service_labels).iter().map(|port| port.published.ip()).collect(),
             constraints: parse_constraints(&placement.constraints).ok(),
             max_replicas: placement.max_replicas,
             platforms: placement.platforms,

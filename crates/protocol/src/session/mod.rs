@@ -20,6 +20,8 @@ use swarm_types::{
 pub const PROTOCOL_VERSION: u32 = 2;
 /// An earlier agent ignores [`DataPathNode::encrypts_all`](crate::DataPathNode::encrypts_all), and would send plain text.
 pub const ENCRYPTION_PROTOCOL_MIN: u32 = 2;
+/// An earlier agent ignores the label `swarm.publish`, and would start a task without these ports.
+pub const BOUND_PORTS_PROTOCOL_MIN: u32 = 2;
 /// Keeps a [`FromAgent::Copies`] below 1 MiB. The other reports follow when these are stored.
 pub const COPY_REPORTS_MAX: usize = 1000;
 

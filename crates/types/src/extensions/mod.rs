@@ -2,6 +2,7 @@
 //!
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
+pub mod bound_ports;
 pub mod claims;
 mod devices;
 pub mod host_access;
@@ -184,6 +185,12 @@ const LABELS: &[Label] = &[
     },
     targets_label(claims::SHARED_LABEL),
     targets_label(claims::DISPOSABLE_LABEL),
+    Label {
+        name: bound_ports::PUBLISH_LABEL,
+        since: Release::V0_2,
+        expected: bound_ports::EXPECTED,
+        parse: |_, value| bound_ports::BoundPort::parse_list(value).map(drop),
+    },
     route_label(ROUTE_LABEL),
     Label { since: Release::V0_2, ..route_label("swarm.route.keep-path") },
     route_label("swarm.route.middlewares"),

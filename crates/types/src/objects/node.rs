@@ -229,6 +229,9 @@ pub struct EngineDescription {
     /// The disk of the engine's data directory is nearly full. The node gets no new tasks. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
+    /// The agent is of release 0.1, and ignores the newer labels. The manager of its session sets this. Docker has no such field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outdated_agent: bool,
 }
 
 impl EngineDescription {

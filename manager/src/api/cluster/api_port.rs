@@ -5,8 +5,8 @@ use swarm_state::{Guard, State, Table};
 use swarm_types::{PortConfig, PortProtocol, ServiceSpec, SwarmSpec, validate::check_api};
 
 pub(in crate::api) fn check_service(state: &State, spec: &ServiceSpec) -> ApiResult<()> {
-    match (state.api_port(), &spec.endpoint_spec) {
-        (Some(api), Some(endpoint)) if publishes(&endpoint.ports, api.port) => {
+    match state.api_port() {
+        Some(api) if publishes(spec.claimed_ports(), api.port) => {
             Err(ApiError::invalid_argument(format!("port '{}' is already in use by the API of the managers", api.port)))
         }
         _ => Ok(()),
@@ -20,13 +20,7 @@ pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResu
     let Some(api) = spec.api.as_ref().filter(|api| api.enabled && Some(api.port) != current) else { return Ok(Vec::new()) };
     for service in state.services() {
         let spec = &service.current.spec;
-        if spec
-            .endpoint_spec
-            .iter()
-            .map(|endpoint| &endpoint.ports)
-            .chain([&service.endpoint.ports])
-            .any(|ports| publishes(ports, api.port))
-        {
+        if publishes(spec.claimed_ports().chain(service.endpoint.ports.iter().cloned()), api.port) {
             return Err(ApiError::ApiPortPublished { port: api.port, service: spec.name.clone() });
         }
     }
@@ -45,6 +39,6 @@ pub(in crate::api) fn check_ui_host(state: &State, spec: &SwarmSpec) -> ApiResul
     holder.map_or(Ok(()), |(_, service)| Err(ApiError::UiHostRouted { host: api.ui_host.clone(), service: service.name.clone() }))
 }
 
-fn publishes(ports: &[PortConfig], number: u16) -> bool {
-    ports.iter().any(|port| port.protocol == PortProtocol::Tcp && port.published_port == u32::from(number))
+fn publishes(mut ports: impl Iterator<Item = PortConfig>, number: u16) -> bool {
+    ports.any(|port| port.protocol == PortProtocol::Tcp && port.published_port == u32::from(number))
 }

@@ -77,7 +77,7 @@ fn list_errors(state: &State, specs: &[(ServiceId, &ServiceSpec)], compiled: &Ro
     };
     let backends: BTreeSet<_> = compiled.routes.iter().flat_map(Route::all_backends).map(|backend| backend.service).collect();
     let check = |&(id, spec): &(ServiceId, &ServiceSpec)| {
-        let taken = find_proxy_port(proxy, spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports));
+        let taken = find_proxy_port(proxy, spec.claimed_ports());
         let mut errors =
             Vec::from_iter(taken.map(|port| format!("port '{port}' is already in use by the proxy; give the service a route instead")));
         let own = compiled.problems.iter().filter(|problem| problem.service == id && problem.severity == Severity::Error);
@@ -114,14 +114,14 @@ pub(in crate::api) fn check_settings(state: &State, proxy: &ProxySpec) -> ApiRes
         return Ok(Vec::new());
     }
     for service in state.services() {
-        if let Some(port) = find_proxy_port(proxy, &service.endpoint.ports) {
+        if let Some(port) = find_proxy_port(proxy, service.current.spec.claimed_ports().chain(service.endpoint.ports.iter().cloned())) {
             return Err(ApiError::ProxyPort { port, service: service.current.spec.name.clone() });
         }
     }
     Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
 }
 
-fn find_proxy_port<'a>(proxy: &ProxySpec, ports: impl IntoIterator<Item = &'a PortConfig>) -> Option<u32> {
+fn find_proxy_port(proxy: &ProxySpec, ports: impl IntoIterator<Item = PortConfig>) -> Option<u32> {
     ports
         .into_iter()
         .filter(|port| port.protocol == PortProtocol::Tcp)

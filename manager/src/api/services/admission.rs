@@ -1,7 +1,7 @@
 //! Admits service creations, updates and rollbacks.
 
 use super::{
-    autoscale,
+    autoscale, bound_ports,
     data_warnings::{add_data_warnings, describe_second_writer},
     host_access, random_names, service_spec, templates,
 };
@@ -29,7 +29,7 @@ use swarm_planner::{
 use swarm_planner::{SidecarError, check_sidecar_pairs};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
-    ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
+    ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
     access::{Right, stack_of},
     canary::CanaryPolicy,
     deploy::PayloadVersions,
@@ -407,6 +407,7 @@ fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, s
     check_sidecar_pairs(&view.state, spec)?;
     check_canary_sidecars(&view.state, spec)?;
     check_sidecar_group(view, spec, existing.map(|service| &*service.current.spec))?;
+    existing.filter(|_| step.is_none()).map_or(Ok(()), |service| bound_ports::check_stays_bound(&service.current.spec, spec))?;
     if step.is_some() { Ok(()) } else { routes::admission::check_service(view, spec, existing) }
 }
 
@@ -480,7 +481,7 @@ pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service
 
 /// Checks the ports, networks, secrets and configs of a resolved spec. `existing` is the service that is being updated.
 fn check_dependencies(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Vec<Guard>> {
-    let has_same_ports = existing.is_some_and(|service| service.current.spec.endpoint_spec == spec.endpoint_spec);
+    let has_same_ports = existing.is_some_and(|service| service.current.spec.claimed_ports().eq(spec.claimed_ports()));
     let mut guards = if has_same_ports { Vec::new() } else { check_ports(state, spec, existing)? };
     guards.extend(is_sidecar(&spec.labels).then(|| Guard::Unchanged(Table::Services, state.changed(Table::Services))));
     guards.extend(host_access::check_service(state, spec, existing)?);
@@ -495,9 +496,9 @@ fn check_ports(state: &State, spec: &ServiceSpec, existing: Option<&Service>) ->
         return Ok(Vec::new());
     }
     let others = state.services().filter(|s| existing.is_none_or(|existing| existing.id != s.id));
-    let holders =
-        others.map(|s| PortHolder { id: s.id, name: &s.current.spec.name, ports: [published_ports(&s.current.spec), &s.endpoint.ports] });
-    check_ports_free(published_ports(spec), holders)?;
+    let claims = Vec::from_iter(others.map(|s| (s, Vec::from_iter(s.current.spec.claimed_ports()))));
+    let holders = claims.iter().map(|(s, ports)| PortHolder { id: s.id, name: &s.current.spec.name, ports: [ports, &s.endpoint.ports] });
+    check_ports_free(&Vec::from_iter(spec.claimed_ports()), holders)?;
     Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
 }
 
@@ -536,10 +537,6 @@ fn unused_name(state: &State) -> String {
     free.unwrap_or_else(|| format!("{}{}", random_names::name(rand::random()), rand::random::<u32>()))
 }
 
-pub(in crate::api) fn published_ports(spec: &ServiceSpec) -> &[PortConfig] {
-    spec.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
-}
-
 fn depends_on_all_services(context: &Context, spec: &ServiceSpec) -> bool {
     has_fixed_ports(spec)
         || is_sidecar(&spec.labels)
@@ -547,5 +544,5 @@ fn depends_on_all_services(context: &Context, spec: &ServiceSpec) -> bool {
 }
 
 fn has_fixed_ports(spec: &ServiceSpec) -> bool {
-    published_ports(spec).iter().any(|port| port.published_port != 0)
+    spec.claimed_ports().any(|port| port.published_port != 0)
 }

@@ -3,6 +3,7 @@
 pub(super) mod admission;
 pub(super) mod adopted_mounts;
 mod autoscale;
+pub(super) mod bound_ports;
 pub(super) mod data_warnings;
 pub(super) mod host_access;
 pub(super) mod logs;

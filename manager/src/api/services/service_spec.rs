@@ -62,6 +62,7 @@ pub(in crate::api) fn validate(spec: &ServiceSpec) -> Result<(), ApiError> {
     spec.update_config.as_ref().map_or(Ok(()), check_update)?;
     spec.rollback_config.as_ref().map_or(Ok(()), check_update)?;
     spec.endpoint_spec.as_ref().map_or(Ok(()), check_endpoint)?;
+    super::bound_ports::check_spec(spec)?;
     Ok(check_engine_networks(spec)?)
 }
 

@@ -91,6 +91,9 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
     let is_scaled = |spec: &ServiceSpec| state.service_named(&spec.name).is_some_and(|live| live.current.spec.mode != spec.mode);
     let changed: Vec<_> = restored.services.iter().filter(|it| !is_deployed(state, it) || is_scaled(&it.spec)).cloned().collect();
     StackWriter::put_services(&mut staging, &changed, None)?;
+    for (live, old) in changed.iter().filter_map(|old| Some((state.service_named(&old.spec.name)?, old))) {
+        crate::api::services::bound_ports::check_stays_bound(&live.current.spec, &old.spec)?;
+    }
     let mut revision = capture_revision(staging.state(), name, &mut rand::random::<[u8; 16]>);
     let mut changes = diff_payloads(state, &revision, &restored);
     for id in changes.iter().filter_map(|change| PayloadId::parse(&change.id).ok()) {

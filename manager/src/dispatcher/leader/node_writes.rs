@@ -58,7 +58,12 @@ impl NodeUpdate {
                 node.api.status.addr.clone_from(addr);
                 set_state(node, NodeState::Ready, "", at);
             }
-            Self::Description(description) => set_description(node, description),
+            Self::Description(description) => {
+                // Only the hello of a session tells the release of the agent.
+                let is_outdated = node.api.description.engine.outdated_agent;
+                set_description(node, description);
+                node.api.description.engine.outdated_agent = is_outdated;
+            }
             // A node that is down keeps the reason as its status message.
             Self::Problems(problems) if node.api.status.state == NodeState::Ready => problems.clone_into(&mut node.api.status.message),
             Self::Problems(_) => {}

@@ -190,6 +190,7 @@ impl Session {
             return refused("the node id in the hello does not match the certificate".into());
         }
         check_description(&hello.description)?;
+        hello.description.engine.outdated_agent = hello.protocol < swarm_protocol::BOUND_PORTS_PROTOCOL_MIN;
         let redirect = |reason: &str| SessionEnd::Close(CloseReason::TryAnotherManager(reason.into()));
         let known = async {
             let newest = self.shared.store.linearizable().await.map_err(|e| redirect(&e.to_string()))?;

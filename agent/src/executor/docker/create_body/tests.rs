@@ -31,6 +31,7 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
         node_local: vec![],
         host_ports: vec![],
         mesh_ports: vec![],
+        bound_ports: vec![],
         has_service_account: false,
         files: vec![],
         prefer_offline_image: false,
@@ -389,4 +390,14 @@ fn the_cluster_resolver_overrides_the_dns_settings() {
     assert_eq!((&host["Dns"], &host["DnsSearch"], &host["DnsOptions"]), (&json!(["10.0.1.1"]), &json!(["a.example"]), &Value::Null));
     let mount = json!([{"Target": "/etc/resolv.conf", "Source": "/state/resolv/x", "Type": "bind", "ReadOnly": true}]);
     assert_eq!(host["Mounts"], mount);
+}
+
+#[test]
+fn a_bound_port_has_its_address() {
+    let mut config = config(ContainerSpec::default());
+    let labels = [("swarm.publish".to_owned(), "127.0.0.1:8080:80,[::1]:0:80".to_owned())].into();
+    config.bound_ports.extend(swarm_types::bound_ports::BoundPort::of(&labels));
+    let got = sent(&config, API_20_10);
+    assert_eq!(got["ExposedPorts"], json!({"80/tcp": {}}));
+    assert_eq!(got["HostConfig"]["PortBindings"], json!({"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "8080"}, {"HostIp": "::1"}]}));
 }

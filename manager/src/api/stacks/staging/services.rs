@@ -10,7 +10,7 @@ use crate::api::{
     resolve::ResolveError,
     routes,
     services::{
-        admission::{StackStep, plan_stack_service, published_ports},
+        admission::{StackStep, plan_stack_service},
         host_access::describe_new_access,
         service_spec,
     },
@@ -21,7 +21,8 @@ use swarm_access::{View, user_data::describe_takeover};
 use swarm_planner::{canonical_spec, update_service};
 use swarm_state::{Change, Object, RevisionService, Service, StoredSpec};
 use swarm_types::{
-    ConfigId, ContainerSpec, RegistryAuth, SecretId, ServiceId, ServiceSpec,
+    ConfigId, ContainerSpec, PortConfig, RegistryAuth, SecretId, ServiceId, ServiceSpec,
+    bound_ports::BoundPort,
     deploy::PayloadVersions,
     validate::{ImageReference, PortHolder, check_ports_free},
 };
@@ -134,10 +135,14 @@ impl Staging<'_> {
         // An update would run a job again, so a job keeps its ports.
         let Some(holder) = self.state().service(id).filter(|holder| holder.job.is_none()) else { return Ok(()) };
         let mut spec = ServiceSpec::clone(&holder.current.spec);
-        spec.endpoint_spec.get_or_insert_default().ports.retain(|port| {
+        let claimed = Vec::from_iter(claimant.claimed_ports());
+        let is_free = |port: &PortConfig| {
             let held = PortHolder { id, name: "", ports: [std::slice::from_ref(port), &[]] };
-            check_ports_free(published_ports(claimant), std::iter::once(held)).is_ok()
-        });
+            check_ports_free(&claimed, std::iter::once(held)).is_ok()
+        };
+        spec.endpoint_spec.get_or_insert_default().ports.retain(is_free);
+        let kept = BoundPort::of(&spec.labels).into_iter().filter(|port| is_free(&port.to_host_port()));
+        BoundPort::write_label(kept, &mut spec.labels);
         let changes = update_service(holder, spec, crate::now(), &mut rand::random::<[u8; 16]>);
         self.add(Vec::new(), changes)
     }

@@ -1,5 +1,6 @@
 //! Tests deployments, rollbacks and removals. No planner runs, so a service is ready only without replicas or with a task from the test.
 
+mod bound_ports;
 mod user_data;
 
 use super::*;
