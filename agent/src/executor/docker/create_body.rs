@@ -2,6 +2,7 @@
 
 mod host_access;
 pub(super) mod sidecar;
+mod tmpfs;
 
 use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
 use super::image::familiar_reference;
@@ -113,7 +114,8 @@ fn host_config(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) 
     if let Some(resolver) = &setup.resolver {
         dns = DnsConfig { nameservers: resolver.servers.clone(), search: resolver.search.clone(), options: resolver.options.clone() };
     }
-    let mounts: Result<Vec<Mount>, _> = spec.mounts.iter().map(|m| mount(m, api)).collect();
+    let tmpfs: HashMap<_, _> = spec.mounts.iter().filter_map(|m| Some((m.target.clone(), tmpfs::option_text(m, api)?))).collect();
+    let mounts: Result<Vec<Mount>, _> = spec.mounts.iter().filter(|m| !tmpfs.contains_key(&m.target)).map(|m| mount(m, api)).collect();
     let mut mounts = mounts?;
     mounts.extend(setup.resolv_conf.as_deref().filter(|_| spec.mounts.iter().all(|m| m.target != RESOLV_CONF)).map(resolv_conf));
     let mut host = HostConfig {
@@ -124,6 +126,7 @@ fn host_config(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) 
             .as_ref()
             .map(|driver| HostConfigLogConfig { typ: Some(driver.name.clone()), config: map(&driver.options) }),
         mounts: list(mounts),
+        tmpfs: (!tmpfs.is_empty()).then_some(tmpfs),
         group_add: list(spec.groups.clone()),
         readonly_rootfs: flag(spec.read_only),
         init: spec.init,

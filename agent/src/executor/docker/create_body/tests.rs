@@ -401,3 +401,14 @@ fn a_bound_port_has_its_address() {
     assert_eq!(got["ExposedPorts"], json!({"80/tcp": {}}));
     assert_eq!(got["HostConfig"]["PortBindings"], json!({"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "8080"}, {"HostIp": "::1"}]}));
 }
+
+#[test]
+fn a_tmpfs_has_its_owner_on_any_engine() {
+    let tmpfs_options = Some(TmpfsOptions { size_bytes: 4096, mode: 0o700, options: vec![words(&["exec"]), words(&["uid", "7"])] });
+    let mount = swarm_types::Mount { kind: Kind::Tmpfs, target: "/t".into(), tmpfs_options, ..Default::default() };
+    let config = config(ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
+    for api in [API_20_10, API_NEW] {
+        let host = &sent(&config, api)["HostConfig"];
+        assert_eq!((&host["Tmpfs"], &host["Mounts"]), (&json!({"/t": "exec,uid=7,size=4096,mode=700"}), &json!(null)));
+    }
+}
