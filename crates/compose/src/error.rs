@@ -30,7 +30,7 @@ pub enum ComposeError {
     Service { service: String, reason: String },
     #[error(
         "service {service}: port {port} would be open to other hosts, because a swarm publishes on all addresses; remove the port, \
-         which the services on its networks do not need, or remove the address to accept this"
+         which the services on its networks do not need, or remove the address to accept this; --compose binds the address"
     )]
     HostAddress { service: String, port: String },
     #[error("invalid image reference for service {service}: {reason}")]

@@ -134,11 +134,11 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<BTreeMap<String, S
         if shared.build != own.build {
             shared.build = Err(format!("several services build the image {name} differently, and another service uses it"));
         }
-        builds.insert(context.scoped_name(key), own);
+        builds.insert(context.service_name(key), own);
     }
     builds.extend(
         without_build.into_iter().filter_map(|(key, image)| {
-            Some((context.scoped_name(key), ServiceBuild { key: key.clone(), ..by_image.get(&image)?.clone() }))
+            Some((context.service_name(key), ServiceBuild { key: key.clone(), ..by_image.get(&image)?.clone() }))
         }),
     );
     Ok(builds)

@@ -38,6 +38,35 @@ impl StackContext<'_> {
         format!("{}_{key}", self.namespace)
     }
 
+    /// Returns the name of a service in the cluster. The key stays an alias.
+    pub(crate) fn service_name(&self, key: &str) -> String {
+        self.replace_dots(self.scoped_name(key))
+    }
+
+    pub(super) fn network_name(&self, key: &str) -> Result<String> {
+        let name = self.object("networks", key).map_or_else(|| Ok(self.scoped_name(key)), |network| self.name_of(key, network))?;
+        Ok(self.replace_dots(name))
+    }
+
+    /// Compose allows dots in the names of services and networks, and a swarm does not.
+    fn replace_dots(&self, name: String) -> String {
+        if self.is_compose() { name.replace('.', "-") } else { name }
+    }
+
+    /// Rejects two services or networks that the replacement of dots would merge.
+    pub(super) fn check_distinct_names(&self) -> Result<()> {
+        for section in ["services", "networks"].into_iter().filter(|_| self.is_compose()) {
+            let mut names = BTreeMap::new();
+            for (key, node) in self.section(section) {
+                let name = self.name_of(key, node)?;
+                if let Some(other) = names.insert(self.replace_dots(name.clone()), name.clone()).filter(|other| *other != name) {
+                    return Err(node.invalid(format!("would have the name of {other}, because a dash replaces each dot; rename one")));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the namespace label.
     pub(super) fn labels(&self, mut labels: Labels) -> Labels {
         labels.insert(NAMESPACE_LABEL.to_owned(), self.namespace.to_owned());

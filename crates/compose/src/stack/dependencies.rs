@@ -25,7 +25,11 @@ impl<'a> DependencyGraph<'a> {
         let mut graph = Self { entries: BTreeMap::new() };
         for (key, service) in context.section("services") {
             let mut entries = Vec::new();
-            for (other, node) in entry_nodes(service)? {
+            let mut nodes = entry_nodes(service)?;
+            for link in super::compose_keys::aliases::read_links(context, service)? {
+                nodes.entry(link.service_key).or_insert(Node::new(link.node.path, &serde_norway::Value::Null));
+            }
+            for (other, node) in nodes {
                 let entry = DependencyEntry::parse(other, node)?;
                 if let Some(awaited) = context.object("services", &entry.key) {
                     context.load_options.budget.charge(|| crate::budget::copy_cost(&awaited.value["healthcheck"]))?;
@@ -44,7 +48,7 @@ impl<'a> DependencyGraph<'a> {
 
     pub(super) fn for_service(&self, context: &StackContext<'_>, key: &str) -> Vec<Dependency> {
         let convert = |entry: &DependencyEntry<'_>| Dependency {
-            service: context.scoped_name(&entry.key),
+            service: context.service_name(&entry.key),
             condition: entry.condition,
             optional: !entry.is_required,
         };

@@ -46,6 +46,11 @@ pub(super) fn find_keys<'a>(service: &Node<'a>) -> Vec<HostKey<'a>> {
     keys
 }
 
+/// Omits the keys that need no host access with `--compose`.
+fn find_guarded_keys<'a>(context: &StackContext<'_>, service: &Node<'a>) -> Vec<HostKey<'a>> {
+    find_keys(service).into_iter().filter(|key| !super::compose_keys::converts(context, service, key.name)).collect()
+}
+
 /// Whether this module converts or reports the service's key.
 pub(super) fn has_key(service: &Node<'_>, name: &str) -> bool {
     find_keys(service).iter().any(|key| key.name == name)
@@ -53,7 +58,8 @@ pub(super) fn has_key(service: &Node<'_>, name: &str) -> bool {
 
 /// Returns the ignored keys of all services, and the line that says what they need.
 pub(super) fn ignored_keys(context: &StackContext<'_>) -> (Vec<String>, Option<String>) {
-    let keys = context.section("services").values().flat_map(find_keys).filter(|key| !context.project.host_options.contains(&key.option));
+    let keys = context.section("services").values().flat_map(|service| find_guarded_keys(context, service));
+    let keys = keys.filter(|key| !context.project.host_options.contains(&key.option));
     let (names, grants): (BTreeSet<_>, BTreeSet<_>) =
         keys.map(|key| (key.name.to_owned(), format!("--host-option {}", key.option))).unzip();
     let [names, grants] = [names, grants].map(Vec::from_iter);
@@ -66,7 +72,7 @@ pub(super) fn ignored_keys(context: &StackContext<'_>) -> (Vec<String>, Option<S
 
 pub(super) fn apply_keys(context: &StackContext<'_>, service: &Node<'_>, spec: &mut ServiceSpec) -> Result<()> {
     let mut labels: BTreeMap<HostOption, Vec<String>> = BTreeMap::new();
-    for key in find_keys(service).into_iter().filter(|key| context.project.host_options.contains(&key.option)) {
+    for key in find_guarded_keys(context, service).into_iter().filter(|key| context.project.host_options.contains(&key.option)) {
         let HostKey { option, node, .. } = &key;
         for mut value in read_values(&key)?.into_iter().filter(|value| !value.is_empty()) {
             if let Some(file) = seccomp_file(&value).filter(|_| *option == HostOption::SecurityOpt) {

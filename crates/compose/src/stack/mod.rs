@@ -1,6 +1,7 @@
 //! Converts a project into the objects of one stack.
 
 pub(crate) mod build;
+mod compose_keys;
 mod container;
 pub(crate) mod context;
 mod dependencies;
@@ -74,14 +75,17 @@ impl Project {
     pub fn stack(&self, namespace: &str, load_options: &LoadOptions<'_>) -> Result<Stack> {
         let context = self.context(namespace, load_options)?;
         unsupported::check(&context)?;
+        context.check_distinct_names()?;
         let dependencies = DependencyGraph::read(&context)?;
         let migrations = dependencies.migrations();
         let mut services = Vec::new();
         for (key, node) in context.section("services") {
             let mut spec = service::spec(&context, key, node, migrations.contains(key.as_str()))?;
+            compose_keys::apply(&context, node, &mut spec)?;
             host_access::apply_keys(&context, node, &mut spec)?;
             services.push(StackServiceSpec { spec, depends_on: dependencies.for_service(&context, key) });
         }
+        compose_keys::aliases::add_to_services(&context, &mut services)?;
         let networks = networks::for_stack(&context)?;
         let secrets = payloads::for_stack(&context, payloads::SECRETS)?;
         let configs = payloads::for_stack(&context, payloads::CONFIGS)?;

@@ -12,6 +12,22 @@ use swarm_types::{DRIVER_OVERLAY, Ipam, IpamConfig, NetworkAttachmentConfig, Net
 const DEFAULT: &str = "default";
 /// Per-container settings, which do not apply to a service with many tasks.
 const IGNORED: [&str; 7] = ["ipv4_address", "ipv6_address", "link_local_ips", "mac_address", "priority", "gw_priority", "interface_name"];
+/// Starts the options of the driver `bridge`.
+const BRIDGE_OPTION: &str = "com.docker.network.bridge.";
+
+/// Returns the `network_mode` that keeps the service off all other networks.
+pub(super) fn exclusive_network<'a>(context: &StackContext<'_>, service: &Node<'a>) -> Option<&'a str> {
+    service.get("network_mode")?.value.as_str().filter(|mode| matches!(*mode, "host" | "none") && context.follows_compose("network_mode"))
+}
+
+/// Returns the options of a bridge, which an overlay network replaces.
+pub(super) fn ignored_options(context: &StackContext<'_>) -> Result<Vec<String>> {
+    let mut ignored = Vec::new();
+    for options in context.section("networks").values().filter(|_| context.is_compose()).filter_map(|node| node.get("driver_opts")) {
+        ignored.extend(options.labels()?.keys().filter(|key| key.starts_with(BRIDGE_OPTION)).map(|key| format!("{}.{key}", options.path)));
+    }
+    Ok(ignored)
+}
 
 /// Returns the settings under a service's `networks` by network key.
 fn network_settings<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>> {
@@ -26,18 +42,21 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
 /// Returns the service's attachments, sorted by network name.
 pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<Vec<NetworkAttachmentConfig>> {
     let used = network_settings(service)?;
+    if let Some(network) = exclusive_network(context, service) {
+        if !used.is_empty() {
+            return Err(service.invalid("must not have both network_mode and networks"));
+        }
+        return Ok(vec![attachment(network.to_owned(), Vec::new(), key, BTreeMap::new())]);
+    }
     if used.is_empty() && super::sidecar::primary_key(service).is_none() {
-        let target =
-            context.object("networks", DEFAULT).map_or_else(|| Ok(context.scoped_name(DEFAULT)), |node| context.name_of(DEFAULT, node))?;
-        return Ok(vec![attachment(target, Vec::new(), key, BTreeMap::new())]);
+        return Ok(vec![attachment(context.network_name(DEFAULT)?, Vec::new(), key, BTreeMap::new())]);
     }
     let mut attachments = Vec::new();
     for (name, settings) in used {
-        let target = match context.object("networks", &name) {
-            Some(network) => context.name_of(&name, network)?,
-            None if name == DEFAULT => context.scoped_name(DEFAULT),
-            None => return Err(ComposeError::service(key, format!("undefined network {name:?}"))),
-        };
+        if name != DEFAULT && context.object("networks", &name).is_none() {
+            return Err(ComposeError::service(key, format!("undefined network {name:?}")));
+        }
+        let target = context.network_name(&name)?;
         settings.check_keys(&[&IGNORED[..], &["aliases", "driver_opts"]].concat())?;
         let aliases = settings.get("aliases").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
         let options = settings.get("driver_opts").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
@@ -60,18 +79,18 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<NetworkCreate>
     let mut names = BTreeSet::new();
     for service in context.section("services").values() {
         let used = network_settings(service)?;
-        if used.is_empty() && super::sidecar::primary_key(service).is_none() {
+        if used.is_empty() && super::sidecar::primary_key(service).is_none() && exclusive_network(context, service).is_none() {
             names.insert(DEFAULT.to_owned());
         }
         names.extend(used.into_keys());
     }
     let mut to_create = Vec::new();
     for key in names {
+        let name = context.network_name(&key)?;
         let Some(network) = context.object("networks", &key) else {
-            to_create.push(NetworkCreate { name: context.scoped_name(&key), ..default_request(context) });
+            to_create.push(NetworkCreate { name, ..default_request(context) });
             continue;
         };
-        let name = context.name_of(&key, network)?;
         network.check_keys(&[
             "name",
             "driver",
@@ -98,13 +117,21 @@ fn default_request(context: &StackContext<'_>) -> NetworkCreate {
 fn create(context: &StackContext<'_>, network: &Node<'_>) -> Result<NetworkCreate> {
     let boolean = |key: &str| network.get(key).map(|node| node.boolean()).transpose();
     let mut create = default_request(context);
-    if let Some(driver) = network.get("driver") {
+    if let Some(driver) = network.get("driver").filter(|driver| !context.is_compose() || driver.value.as_str() != Some("bridge")) {
         create.driver = driver.text()?;
         if create.driver == "bridge" {
-            return Err(driver.invalid("\"bridge\" creates a single-host network: omit the driver to create an overlay network"));
+            return Err(
+                driver.invalid("\"bridge\" creates a single-host network: omit the driver to create an overlay network, or pass --compose")
+            );
         }
     }
     create.options = network.get("driver_opts").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
+    if context.is_compose() {
+        if create.options.get(&format!("{BRIDGE_OPTION}host_binding_ipv4")).is_some_and(|address| address != "0.0.0.0") {
+            return Err(network.invalid("cannot give its ports a default address; write the address before each port"));
+        }
+        create.options.retain(|key, _| !key.starts_with(BRIDGE_OPTION));
+    }
     create.labels = context.labels(network.get("labels").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?);
     create.internal = boolean("internal")?.unwrap_or_default();
     create.attachable = boolean("attachable")?.unwrap_or_default();

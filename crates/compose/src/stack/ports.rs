@@ -1,12 +1,13 @@
-//! Converts the published ports of a service. A swarm opens a port on all addresses, so a file must not promise a single one.
+//! Converts the published ports of a service. `docker stack` opens a port on all addresses, so only `--compose` accepts a single one.
 
 use super::context::StackContext;
 use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
-use swarm_types::{PortConfig, ServiceSpec};
+use std::net::{IpAddr, SocketAddr};
+use swarm_types::bound_ports::{BoundPort, PUBLISH_LABEL};
+use swarm_types::{Labels, PortConfig, PublishMode, ServiceSpec};
 
 /// The ports of one service for which the file names a host address.
 #[derive(Debug, Clone)]
@@ -20,7 +21,7 @@ pub(super) struct HostAddressPorts {
 impl HostAddressPorts {
     pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<Self>> {
         let mut services = Vec::new();
-        for (key, service) in context.section("services") {
+        for (key, service) in context.section("services").iter().filter(|_| !context.is_compose()) {
             let mut entries = Vec::new();
             for item in items(service)? {
                 if let Some(text) = short_form_with_address(&item)? {
@@ -44,10 +45,21 @@ impl HostAddressPorts {
     }
 }
 
-/// The text is Docker's.
-pub(super) fn host_address_warnings(service: &Node<'_>) -> Result<Vec<String>> {
-    let ports = items(service)?.into_iter().filter_map(|port| short_form_with_address(&port).transpose());
-    ports.map(|port| Ok(format!("ignoring IP-address ({}) service will listen on '0.0.0.0'", port?))).collect()
+/// Names the ports that are not open where the file says.
+pub(super) fn warnings(context: &StackContext<'_>, service: &Node<'_>) -> Result<Vec<String>> {
+    let ports = items(service)?;
+    let bound: Vec<String> = ports.iter().filter_map(|port| short_form_with_address(port).transpose()).collect::<Result<_>>()?;
+    let path = &service.path;
+    Ok(match super::networks::exclusive_network(context, service) {
+        Some(network) if !ports.is_empty() => vec![format!("Ignoring {path}.ports: the network {network} has no published ports")],
+        _ if bound.is_empty() => Vec::new(),
+        // The text is Docker's.
+        _ if !context.follows_compose("ports with an address") => {
+            bound.iter().map(|port| format!("ignoring IP-address ({port}) service will listen on '0.0.0.0'")).collect()
+        }
+        _ if bound.len() == ports.len() => Vec::new(),
+        _ => vec![format!("{path}.ports: one port has an address, so the others are also open only on the node of each task")],
+    })
 }
 
 /// Returns `None` for a port that asks for all addresses.
@@ -71,13 +83,40 @@ fn items<'a>(service: &Node<'a>) -> Result<Vec<Node<'a>>> {
     service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())
 }
 
-/// Returns the ports in file order.
-pub(super) fn for_service(service: &Node<'_>) -> Result<Vec<PortConfig>> {
-    let mut ports = Vec::new();
-    for item in items(service)? {
-        ports.extend(port(&item)?);
+/// Returns the ports on all addresses in file order, and those on one address. The routing mesh cannot serve a task with the latter.
+pub(super) fn for_service(context: &StackContext<'_>, service: &Node<'_>) -> Result<(Vec<PortConfig>, BTreeSet<BoundPort>)> {
+    let mut open = Vec::new();
+    let mut bound = BTreeSet::new();
+    let entries = if super::networks::exclusive_network(context, service).is_some() { Vec::new() } else { items(service)? };
+    for item in entries {
+        let is_bound = context.is_compose() && short_form_with_address(&item)?.is_some();
+        let Some(host) = item.get("host_ip").filter(|_| is_bound) else {
+            open.extend(port(&item)?);
+            continue;
+        };
+        let address: IpAddr = host.text()?.trim_matches(['[', ']']).parse().map_err(|_| host.invalid("must be an IP address"))?;
+        let number = |port: u32| u16::try_from(port).expect("a parsed port has 16 bits");
+        bound.extend(port(&item)?.into_iter().map(|port| BoundPort {
+            published: SocketAddr::new(address, number(port.published_port)),
+            target_port: number(port.target_port),
+            protocol: port.protocol,
+        }));
     }
-    Ok(ports)
+    if !bound.is_empty() {
+        open.iter_mut().for_each(|port| port.publish_mode = PublishMode::Host);
+    }
+    Ok((open, bound))
+}
+
+pub(super) fn add_bound_ports(service: &Node<'_>, ports: BTreeSet<BoundPort>, labels: &mut Labels) -> Result<()> {
+    if ports.is_empty() {
+        return Ok(());
+    }
+    if labels.contains_key(PUBLISH_LABEL) {
+        return Err(service.invalid(format!("has both a port with an address and the label {PUBLISH_LABEL}")));
+    }
+    BoundPort::write_label(ports, labels);
+    Ok(())
 }
 
 /// Converts a port in long syntax. `published` may be a range.

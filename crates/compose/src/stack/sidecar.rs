@@ -27,7 +27,7 @@ pub(super) fn labels(context: &StackContext<'_>, service: &Node<'_>) -> Result<L
     if context.object("services", &primary).is_none() {
         return Err(mode.invalid("names a service that is undefined or whose profile is not enabled"));
     }
-    let mut labels = Labels::from([(SIDECAR_LABEL.to_owned(), context.scoped_name(&primary))]);
+    let mut labels = Labels::from([(SIDECAR_LABEL.to_owned(), context.service_name(&primary))]);
     for entry in service.get("volumes_from").map_or_else(|| Ok(Vec::new()), |entries| entries.items())? {
         let access = match entry.text()?.strip_prefix(&primary) {
             Some("" | ":rw") => "rw",

@@ -57,7 +57,7 @@ const SUPPORTED: &[&str] = &[
     "restart",
 ];
 
-/// Keys without effect in a cluster, except where `host_access` converts them.
+/// Keys without effect in a cluster, except where `host_access` or `compose_keys` converts them.
 const IGNORED: &[&str] = &[
     "annotations",
     "attach",
@@ -154,19 +154,21 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     let mut ignored = BTreeSet::from_iter(ignored_object_keys(context)?);
     let (host_keys, host_hint) = super::host_access::ignored_keys(context);
     ignored.extend(host_keys);
+    ignored.extend(super::networks::ignored_options(context)?);
     for service in context.section("services").values() {
-        ignored.extend(IGNORED.iter().filter(|key| has_unconverted(service, key)).map(|key| (*key).to_owned()));
+        ignored.extend(IGNORED.iter().filter(|key| has_unconverted(context, service, key)).map(|key| (*key).to_owned()));
         ignored.extend(super::networks::ignored_keys(service)?);
         ignored.extend(super::deploy::ignored_keys(service)?);
         ignored.extend(super::mounts::ignored_keys(service)?);
         ignored.extend(super::ports::ignored_keys(service)?);
         ignored.extend(super::sidecar::ignored_keys(service));
+        ignored.extend(super::compose_keys::ignored_keys(context, service)?);
     }
     let mut warnings = context.project.warnings.clone();
     if !ignored.is_empty() {
         warnings.push(format!("{IGNORING_UNSUPPORTED} options: {}\n", ignored.into_iter().collect::<Vec<_>>().join(", ")));
     }
-    warnings.extend(explain(context, ALTERNATIVES));
+    warnings.extend(explain(context, ALTERNATIVES).into_iter().filter(|_| !context.is_compose()));
     warnings.extend(host_hint);
     let deprecated = explain(context, DEPRECATED);
     if !deprecated.is_empty() {
@@ -174,7 +176,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     }
     warnings.extend(super::dependencies::warnings(context)?);
     for service in context.section("services").values() {
-        warnings.extend(super::ports::host_address_warnings(service)?);
+        warnings.extend(super::ports::warnings(context, service)?);
     }
     warnings.extend(restart_warnings(context)?);
     warnings.extend(external_name_warnings(context)?);
@@ -182,7 +184,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
-/// `no` is the only value of `restart` that `docker stack` and this crate do not apply. A migration runs once without it.
+/// `no` is the only value of `restart` that needs `--compose`. A migration runs once without it.
 fn restart_warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     let services = context.section("services");
     let mut migrations = BTreeSet::new();
@@ -190,20 +192,23 @@ fn restart_warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
         let awaited = dependencies.entries()?.into_iter().filter(|(_, entry)| entry.value["condition"] == "service_completed_successfully");
         migrations.extend(awaited.map(|(key, _)| key));
     }
-    let restarted = services.iter().filter(|(key, Node { value, .. })| {
-        (value["restart"] == "no" || value["restart"] == false) && value["deploy"]["restart_policy"].is_null() && !migrations.contains(*key)
+    let restarted = services.iter().filter(|(key, service)| {
+        super::compose_keys::runs_once(service) && !migrations.contains(*key) && !context.follows_compose("restart: \"no\"")
     });
     let advice = "\"no\" does not keep a task from restarting; set deploy.restart_policy.condition to none";
     Ok(restarted.map(|(key, _)| format!("Ignoring services.{key}.restart: {advice}")).collect())
 }
 
-fn has_unconverted(service: &Node<'_>, key: &str) -> bool {
-    service.get(key).is_some() && !super::sidecar::converts(service, key) && !super::host_access::has_key(service, key)
+fn has_unconverted(context: &StackContext<'_>, service: &Node<'_>, key: &str) -> bool {
+    service.get(key).is_some()
+        && !super::sidecar::converts(service, key)
+        && !super::host_access::has_key(service, key)
+        && !super::compose_keys::converts(context, service, key)
 }
 
 /// Returns `KEY: TEXT` for each key of the table that a service has.
 fn explain(context: &StackContext<'_>, table: &[(&str, &str)]) -> Vec<String> {
-    let is_used = |key: &str| context.section("services").values().any(|service| has_unconverted(service, key));
+    let is_used = |key: &str| context.section("services").values().any(|service| has_unconverted(context, service, key));
     table.iter().filter(|(key, _)| is_used(key)).map(|(key, text)| format!("{key}: {text}")).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
