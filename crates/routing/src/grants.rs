@@ -32,3 +32,19 @@ pub fn defined_name(reference: &str) -> Option<String> {
     let (name, provider) = reference.split_once('@').unwrap_or((reference, "swarm"));
     matches!(provider, "swarm" | "docker").then(|| name.to_ascii_lowercase())
 }
+
+/// Like [`defined_name`]. Labels may also stand in for Traefik's file.
+pub(crate) fn middleware_name(reference: &str) -> Option<String> {
+    defined_name(reference.strip_suffix("@file").unwrap_or(reference))
+}
+
+/// Returns the name of the middleware in the proxy's settings that a reference in these settings means.
+pub fn find_proxy_middleware(reference: &str, is_defined: impl Fn(&str) -> bool) -> Option<String> {
+    let without_provider = (!reference.contains('@')).then(|| format!("{}@file", reference.to_ascii_lowercase()));
+    [qualify_middleware(reference)].into_iter().chain(without_provider).find(|name| is_defined(name))
+}
+
+/// Returns `NAME@PROVIDER` for a reference in labels.
+pub(crate) fn qualify_middleware(reference: &str) -> String {
+    defined_name(reference).map_or_else(|| reference.to_ascii_lowercase(), |name| format!("{name}@swarm"))
+}

@@ -31,8 +31,11 @@ mod table;
 
 pub use budget::{BudgetOwner, Excess, STACK_BYTES_MAX, TABLE_BYTES_MAX, find_fair_share, select_fitting, size::measure_middleware};
 pub use compile::{HIDDEN_NAME, RouteSet, StackBoundaries, compile, compile_within};
-pub use grants::{defined_name, is_host_granted, is_label_granted};
-pub use labels::{InvalidRouteLabel, Problem, RouteAdmission, check_route_labels, defined_objects, has_routing_labels, parse_address};
+pub use grants::{defined_name, find_proxy_middleware, is_host_granted, is_label_granted};
+pub use labels::{
+    InvalidRouteLabel, Problem, RouteAdmission, check_proxy_middlewares, check_route_labels, defined_objects, find_entry_point,
+    has_routing_labels, is_traefik_image, parse_address,
+};
 pub use meter::WorkMeter;
 pub use middleware::Middleware;
 pub use normalize::{normalize_host, normalize_path, parse_host};

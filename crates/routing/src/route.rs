@@ -61,7 +61,7 @@ impl ManagerPorts {
 pub enum RouteKind {
     Http,
     Https,
-    /// The plain-HTTP copy of a `swarm.route`. It redirects to HTTPS, unless a trusted load balancer has received the request by HTTPS.
+    /// The plain-HTTP copy of an HTTPS route. It redirects to HTTPS, unless a trusted load balancer has received the request by HTTPS.
     RedirectTwin,
 }
 

@@ -75,6 +75,7 @@ impl Flood {
         let mut labels = Labels::from([
             (STACK_LABEL.to_owned(), "costly".to_owned()),
             ("traefik.http.routers.costly.rule".to_owned(), format!("Host(`costly.test`){}", self.condition)),
+            ("traefik.http.routers.costly.entrypoints".to_owned(), "web".to_owned()),
             ("traefik.http.routers.costly.middlewares".to_owned(), "m,".repeat(self.references)),
             ("traefik.http.services.costly.loadbalancer.server.port".to_owned(), port.to_string()),
         ]);

@@ -74,16 +74,18 @@ fn measure_service<'a>(service: &'a LabeledService<'a>, resolver: &Resolver<'a>,
     let mut certificate_names = BTreeSet::new();
     for router in &service.definitions.routers {
         let closed = measure_closed_route(router, service);
-        let references = measure_references(router, service, resolver);
+        let references = Vec::from_iter(router.kinds.iter().map(|&kind| measure_references(router, kind, service, resolver)));
         size.closed_bytes += router.kinds.len() * closed.bytes;
-        size.router_bytes.push(router.kinds.len() * references.bytes);
+        size.router_bytes.push(references.iter().map(|footprint| footprint.bytes).sum());
         if router.kinds.contains(&RouteKind::Https) {
             certificate_names.extend(router.rule.hosts().into_iter().chain(router.tls_domains.iter().map(String::as_str)));
         }
-        usage.record(Limit::Expressions, closed.expressions + references.expressions, service.id);
-        usage.record(Limit::HeaderBytes, references.header_bytes, service.id);
-        usage.record(Limit::GroupReferences, references.group_references, service.id);
-        usage.record(Limit::BcryptCost, references.bcrypt_cost, service.id);
+        for references in references {
+            usage.record(Limit::Expressions, closed.expressions + references.expressions, service.id);
+            usage.record(Limit::HeaderBytes, references.header_bytes, service.id);
+            usage.record(Limit::GroupReferences, references.group_references, service.id);
+            usage.record(Limit::BcryptCost, references.bcrypt_cost, service.id);
+        }
     }
     size.closed_bytes += certificate_names.len() * CERTIFICATE_BYTES;
     // Both sizes include the used expressions. The others take no space in the table, so they close no stored route.
@@ -100,9 +102,9 @@ fn measure_closed_route(router: &Router<'_>, service: &LabeledService<'_>) -> Fo
         + Footprint::of_texts(router.tls_domains.iter().chain(stack_of(service.spec)))
 }
 
-fn measure_references<'a>(router: &Router<'a>, service: &'a LabeledService<'a>, resolver: &Resolver<'a>) -> Footprint {
+fn measure_references<'a>(router: &Router<'a>, kind: RouteKind, service: &'a LabeledService<'a>, resolver: &Resolver<'a>) -> Footprint {
     // Building the route reports the problems.
-    match resolver.resolve_references(router, service, &mut Report::default()) {
+    match resolver.resolve_references(router, kind, service, &mut Report::default()) {
         Ok((pool, middlewares)) => {
             Footprint::of_bytes(pool.backends.len() * ITEM_BYTES)
                 + Footprint::of_header_texts(pool.options.sticky_cookie.iter().flat_map(|cookie| [&cookie.name, &cookie.attributes]))

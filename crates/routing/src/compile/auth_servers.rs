@@ -2,7 +2,7 @@
 
 use super::{
     restriction::StackBoundaries,
-    service::{check_reachable, cluster_networks, stack_of},
+    service::{check_reachable, cluster_networks, is_settings, stack_of},
 };
 use crate::route::Backend;
 use std::{
@@ -26,7 +26,7 @@ impl<'a> AuthServers<'a> {
     /// Returns `None` for a server outside the cluster. `owner` defines the middleware.
     ///
     /// An alias counts only in the owner's stack and on its networks, so an unrelated stack cannot become the guard of a route. The alias
-    /// of a restricted stack counts only in that stack.
+    /// of a restricted stack counts only in that stack. The proxy's settings share every network.
     pub(super) fn resolve(&self, address: &str, owner: &ServiceSpec) -> Result<Option<Backend>, String> {
         let uri: http::Uri = address.parse().map_err(|error| format!("the forwardauth address is invalid: {error}"))?;
         let host = uri.host().unwrap_or_default().to_ascii_lowercase();
@@ -39,7 +39,8 @@ impl<'a> AuthServers<'a> {
             let shares_stack = stack_of(owner).is_some() && stack_of(owner) == stack_of(spec);
             let mut aliased =
                 spec.task_template.networks.iter().filter(|network| network.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
-            let shares_network = aliased.any(|network| cluster_networks(owner).any(|target| target == network.target));
+            let shares_network =
+                aliased.any(|network| is_settings(owner) || cluster_networks(owner).any(|target| target == network.target));
             [shares_stack, spec.name.eq_ignore_ascii_case(name), shares_network && (self.boundaries.restriction)(&spec.labels).is_none()]
         };
         let named =

@@ -20,6 +20,8 @@ pub(super) struct Claimant {
     /// The name of the route's service for messages.
     pub(super) shown_name: String,
     pub(super) has_explicit_priority: bool,
+    /// Whether only the proxy's settings ask for the route.
+    pub(super) is_implied: bool,
     /// The name of the route's load balancer.
     pub(super) pool: Option<String>,
 }
@@ -49,7 +51,7 @@ impl Claims {
                 let requests = key.1.host_and_path().unwrap_or_else(|| new.route.summary());
                 format!("the service {} already has the route {requests}", old.shown_name)
             };
-            if let Some(old) = holders.clone().find(|old| !old.shares_target(&new) && !old.is_ranked_against(&new)) {
+            if let Some(old) = holders.clone().find(|old| old.excludes(&new)) {
                 if lost.len() < DESCRIBED_OVERLAPS_MAX {
                     report.error(conflict.insert(describe(old)).clone());
                 }
@@ -62,7 +64,9 @@ impl Claims {
             }
             held.push(key);
         }
-        if held.is_empty() {
+        if held.is_empty() && new.is_implied {
+            return;
+        } else if held.is_empty() {
             new.route.closed = conflict;
             new.route.priority = i64::MIN;
             new.route.backends.clear();
@@ -85,6 +89,10 @@ impl Claims {
 }
 
 impl Claimant {
+    fn excludes(&self, new: &Self) -> bool {
+        (new.is_implied && !self.is_implied) || (!self.shares_target(new) && !self.is_ranked_against(new))
+    }
+
     fn shares_target(&self, other: &Self) -> bool {
         self.route.service == other.route.service || (self.pool.is_some() && self.pool == other.pool)
     }

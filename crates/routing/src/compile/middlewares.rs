@@ -2,11 +2,16 @@
 //!
 //! A service uses its own definition of a name. A stack can therefore change a middleware that several of its services define, one service
 //! at a time. Other services cannot use the name while its definitions differ and one of them may guard.
+//!
+//! A middleware in the proxy's settings precedes those of other services. No label replaces its `NAME@file`, or one that the settings name.
 
-use super::{auth_servers::AuthServers, service::LabeledService};
+use super::{
+    auth_servers::AuthServers,
+    service::{LabeledService, is_settings},
+};
 use crate::{
     budget::size::Footprint,
-    grants::{advise_grant, defined_name},
+    grants::{advise_grant, defined_name, find_proxy_middleware, middleware_name, qualify_middleware},
     labels::{MiddlewareDefinition, Report},
     middleware::Middleware,
     spelling::suggestion,
@@ -20,8 +25,8 @@ use swarm_types::{
 /// A route with more references is closed. The limit also ends a chain that contains itself.
 const REFERENCES_MAX: usize = 64;
 
-#[derive(Default)]
 pub(super) struct MiddlewareIndex<'a> {
+    settings: &'a LabeledService<'a>,
     by_name: BTreeMap<String, SharedMiddleware<'a>>,
     /// By the defining service and the name. Each definition is measured once, however many routes name it.
     footprints: BTreeMap<(ServiceId, String), Footprint>,
@@ -56,13 +61,25 @@ pub(super) fn resolve_auth_servers(service: &mut LabeledService<'_>, servers: &A
 }
 
 impl<'a> MiddlewareIndex<'a> {
+    pub(super) fn new(settings: &'a LabeledService<'a>) -> Self {
+        let mut index = Self { settings, by_name: BTreeMap::new(), footprints: BTreeMap::new() };
+        index.measure(settings);
+        index
+    }
+
+    fn measure(&mut self, service: &LabeledService<'_>) {
+        for (name, definition) in &service.definitions.middlewares {
+            if let MiddlewareDefinition::Steps(steps) = definition {
+                self.footprints.insert((service.id, name.clone()), steps.iter().map(Footprint::of_middleware).sum());
+            }
+        }
+    }
+
     pub(super) fn insert(&mut self, service: &'a LabeledService<'a>, report: &mut Report) {
+        self.measure(service);
         for (name, definition) in &service.definitions.middlewares {
             if let (MiddlewareDefinition::Unusable(reason), None) = (definition, &service.error) {
                 report.warn(format!("the middleware {name} closes its routes: {reason}"));
-            }
-            if let MiddlewareDefinition::Steps(steps) = definition {
-                self.footprints.insert((service.id, name.clone()), steps.iter().map(Footprint::of_middleware).sum());
             }
             let shared =
                 self.by_name.entry(service.qualify(name)).or_insert(SharedMiddleware { owner: service, definition, conflict: None });
@@ -79,50 +96,76 @@ impl<'a> MiddlewareIndex<'a> {
         }
     }
 
-    /// The error is the reason why the route is closed.
-    pub(super) fn resolve(&self, references: &[&'a str], service: &'a LabeledService<'a>) -> Result<ResolvedMiddlewares<'a>, String> {
+    /// The `defaults` of the entry point come first. The error is the reason why the route is closed.
+    pub(super) fn resolve(
+        &self,
+        defaults: &[&'a str],
+        references: &[&'a str],
+        service: &'a LabeledService<'a>,
+    ) -> Result<ResolvedMiddlewares<'a>, String> {
         let mut pending: Vec<_> = references.iter().take(REFERENCES_MAX + 1).rev().map(|reference| (*reference, service)).collect();
+        pending.extend(defaults.iter().rev().map(|reference| (*reference, self.settings)));
         let mut resolved = ResolvedMiddlewares::default();
         for _ in 0..=REFERENCES_MAX {
             let Some((reference, referrer)) = pending.pop() else { return Ok(resolved) };
-            match self.find(reference, referrer).map_err(|reason| referrer.disclose(reason))? {
-                (owner, MiddlewareDefinition::Steps(steps)) => {
-                    let name = defined_name(reference).expect("a reference with a definition has a name");
+            let (owner, name) = self.find(reference, referrer).map_err(|reason| referrer.disclose(reason))?;
+            match &owner.definitions.middlewares[&name] {
+                MiddlewareDefinition::Steps(steps) => {
                     resolved.steps.extend(steps);
                     // Resolving a reference takes time for each router, even if it adds no step.
                     resolved.footprint = resolved.footprint + Footprint::of_texts([&name]) + self.footprints[&(owner.id, name)];
                 }
-                (owner, MiddlewareDefinition::Chain(members)) => {
+                MiddlewareDefinition::Chain(members) => {
                     pending.extend(members.iter().take(REFERENCES_MAX).rev().map(|member| (*member, owner)))
                 }
-                (owner, MiddlewareDefinition::Unusable(reason)) => return Err(owner.disclose(reason.clone())),
+                MiddlewareDefinition::Unusable(reason) => return Err(owner.disclose(reason.clone())),
             }
         }
         Err(format!("it has more than {REFERENCES_MAX} middlewares, or a chain that contains itself"))
     }
 
-    fn find(
-        &self,
-        reference: &str,
-        referrer: &'a LabeledService<'a>,
-    ) -> Result<(&'a LabeledService<'a>, &'a MiddlewareDefinition<'a>), String> {
-        let name = defined_name(reference)
-            .ok_or_else(|| format!("the middleware {reference} is not supported; define it in the labels of a service"))?;
+    /// Returns the owner of a definition, and the name that it has there.
+    fn find(&self, reference: &str, referrer: &'a LabeledService<'a>) -> Result<(&'a LabeledService<'a>, String), String> {
+        let name = middleware_name(reference)
+            .ok_or_else(|| format!("the provider of the middleware {reference} is not supported; use @swarm or @file"))?;
+        let is_of_file = defined_name(reference).is_none();
+        let is_configured = |name: &str| self.settings.definitions.middlewares.contains_key(name);
+        let configured = match is_settings(referrer.spec) {
+            true => find_proxy_middleware(reference, is_configured),
+            false => Some(qualify_middleware(reference)).filter(|name| is_configured(name)),
+        };
+        let accepts_labels = !is_of_file || (configured.is_none() && !is_settings(referrer.spec));
         let own = &referrer.definitions.middlewares;
-        let without_grant = referrer.policy.filter(|policy| !policy.grants.has(GrantKind::Middleware, &name));
-        let outside = || self.by_name.get(&name).filter(|_| without_grant.is_none());
-        match (own.get(&name), self.by_name.get(&referrer.qualify(&name)).or_else(outside)) {
-            (Some(definition), _) => Ok((referrer, definition)),
-            (None, Some(shared)) => shared.conflict.clone().map_or(Ok((shared.owner, shared.definition)), Err),
-            (None, None) => {
-                if let Some(policy) = without_grant {
-                    let advice = advise_grant(policy, Grant::new(GrantKind::Middleware, name));
-                    return Err(format!("the stack does not define the middleware {reference} yet; if it is outside, {advice}"));
-                }
-                let own_names = own.keys().map(String::as_str).take(REFERENCES_MAX);
-                Err(format!("no service defines the middleware {reference} yet{}", suggestion(&name, own_names)))
+        let find_shared = |key: &str| {
+            let shared = self.by_name.get(key).filter(|_| accepts_labels)?;
+            Some(shared.conflict.clone().map_or_else(|| Ok((shared.owner, name.clone())), Err))
+        };
+        if accepts_labels && own.contains_key(&name) {
+            return Ok((referrer, name.clone()));
+        }
+        if let Some(policy) = referrer.policy {
+            if let Some(inside) = find_shared(&referrer.qualify(&name)) {
+                return inside;
+            }
+            let granted = if is_of_file { format!("{name}@file") } else { name.clone() };
+            if !policy.grants.has(GrantKind::Middleware, &granted) {
+                let advice = advise_grant(policy, Grant::new(GrantKind::Middleware, granted));
+                return Err(format!("the stack does not define the middleware {reference} yet; if it is outside, {advice}"));
             }
         }
+        configured.map(|name| Ok((self.settings, name))).or_else(|| find_shared(&name)).unwrap_or_else(|| {
+            Err(if is_of_file {
+                let labels = if accepts_labels {
+                    format!(", or add the labels traefik.http.middlewares.{name}.* to a service")
+                } else {
+                    String::new()
+                };
+                format!("the middleware {reference} is not defined yet; run `swarm route import` with Traefik's file{labels}")
+            } else {
+                let own_names = own.keys().map(String::as_str).take(REFERENCES_MAX);
+                format!("no service defines the middleware {reference} yet{}", suggestion(&name, own_names))
+            })
+        })
     }
 }
 

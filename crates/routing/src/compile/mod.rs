@@ -8,18 +8,20 @@ mod service;
 mod allocation;
 mod auth_servers;
 mod claims;
+mod entry_points;
 mod middlewares;
 mod pools;
 mod web_ui;
 
 use crate::{
     budget::{BudgetOwner, Excess, Limit, STACK_BYTES_MAX, StackUsage},
-    labels::{Problem, Report, Router, redirect_to_https},
+    labels::{Problem, Report, Router, Target},
     route::{Route, RouteKind},
 };
 use allocation::{Allocation, allocate_table};
 use auth_servers::AuthServers;
 use claims::{Claimant, Claims};
+use entry_points::{check_default_entry_points, find_redirect, list_default_middlewares, rank_implied_route};
 use middlewares::{MiddlewareIndex, ResolvedMiddlewares, resolve_auth_servers};
 use pools::{Pool, PoolIndex, pool_name};
 pub use restriction::{HIDDEN_NAME, StackBoundaries};
@@ -63,10 +65,13 @@ pub fn compile(services: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec) -> Rou
 pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &ProxySpec, boundaries: StackBoundaries<'a>) -> RouteSet {
     let (mut labeled, mut reports) = LabeledService::read_all(services, proxy, boundaries);
     let auth_servers = AuthServers::new(services, boundaries);
+    let mut settings = LabeledService::of_settings(proxy);
+    resolve_auth_servers(&mut settings, &auth_servers);
     for service in &mut labeled {
         resolve_auth_servers(service, &auth_servers);
     }
-    let mut resolver = Resolver { proxy, middlewares: MiddlewareIndex::default(), pools: PoolIndex::default(), unguarded: BTreeSet::new() };
+    let mut resolver =
+        Resolver { proxy, middlewares: MiddlewareIndex::new(&settings), pools: PoolIndex::default(), unguarded: BTreeSet::new() };
     for (service, report) in labeled.iter().zip(&mut reports) {
         resolver.middlewares.insert(service, report);
         resolver.pools.insert(service, report);
@@ -74,6 +79,7 @@ pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &
     let Allocation { usage, open_routers, unguarded } = allocate_table(&labeled, &resolver);
     resolver.unguarded = unguarded;
     let mut claims = Claims::default();
+    let mut implied = Vec::new();
     let mut unclaimed = Vec::new();
     // A full table is no fault of a stored stack, so only the fixed limits cause a warning.
     let excesses = usage.iter().flat_map(|(owner, usage)| usage.list_excesses(owner, 0));
@@ -86,18 +92,29 @@ pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &
             resolver.pools.check_unrouted(service, &mut report);
         }
         for (router, fits) in service.definitions.routers.iter().zip(open_routers.unwrap_or_default()) {
-            for route in resolver.build_routes(router, service, fits, &mut report) {
-                if router.claims_requests {
-                    let pool = pool_name(router, service).map(|name| service.qualify(&name));
-                    let shown_name = service.shown_name.to_owned();
-                    claims.insert(Claimant { route, shown_name, has_explicit_priority: router.has_explicit_priority, pool }, &mut report);
+            for &kind in &router.kinds {
+                let Some(route) = resolver.build_route(router, kind, service, fits, &mut report) else { continue };
+                let claimant = Claimant {
+                    route,
+                    shown_name: service.shown_name.to_owned(),
+                    has_explicit_priority: router.has_explicit_priority,
+                    is_implied: router.implied_kind == Some(kind),
+                    pool: pool_name(router, service).map(|name| service.qualify(&name)),
+                };
+                if !router.claims_requests {
+                    unclaimed.push(claimant.route);
+                } else if claimant.is_implied {
+                    implied.push(claimant);
                 } else {
-                    unclaimed.push(route);
+                    claims.insert(claimant, &mut report);
                 }
             }
         }
+        check_default_entry_points(service, proxy.entry_points(), &mut report);
         problems.extend(report.into_problems(service.id));
     }
+    // The first route of each router has reported its conflicts.
+    implied.into_iter().for_each(|claimant| claims.insert(claimant, &mut Report::default()));
     RouteSet { routes: claims.into_routes().chain(unclaimed).collect(), problems, usage }
 }
 
@@ -110,8 +127,15 @@ struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    fn build_routes(&self, router: &Router<'a>, service: &'a LabeledService<'a>, fits: bool, report: &mut Report) -> Vec<Route> {
-        let resolved = if fits { self.resolve_references(router, service, report) } else { Err(TABLE_FULL.to_owned()) };
+    fn build_route(
+        &self,
+        router: &Router<'a>,
+        kind: RouteKind,
+        service: &'a LabeledService<'a>,
+        fits: bool,
+        report: &mut Report,
+    ) -> Option<Route> {
+        let resolved = if fits { self.resolve_references(router, kind, service, report) } else { Err(TABLE_FULL.to_owned()) };
         let closed = resolved.as_ref().err().cloned();
         if let Some(reason) = closed.as_ref().filter(|_| closed != report.first_error()) {
             report.warn(format!("the route {} is closed and answers 503: {reason}", router.rule_text));
@@ -126,40 +150,46 @@ impl<'a> Resolver<'a> {
             ));
         }
         // The name of a service has no `:`, `@` or `/`, so the forms of names never collide.
-        let name = if router.kinds.contains(&RouteKind::RedirectTwin) {
+        let name = if matches!(router.target, Target::Port(..)) {
             format!("{}:{}", service.spec.name, router.name)
         } else {
             format!("{}@{}", service.spec.name, router.name)
         };
-        let build_route = |(index, &kind): (usize, &RouteKind)| {
-            let redirect = (kind == RouteKind::RedirectTwin).then(|| redirect_to_https(self.proxy, true));
-            Route {
-                name: if index == 0 { name.clone() } else { format!("http/{name}") },
-                service: service.id,
-                service_name: service.spec.name.clone(),
-                stack: stack_of(service.spec).cloned(),
-                kind,
-                rule: router.rule.clone(),
-                rule_text: router.rule_text.clone(),
-                priority: router.priority,
-                tls_domains: router.tls_domains.clone(),
-                middlewares: redirect.into_iter().chain(middlewares.steps.iter().copied().cloned()).collect(),
-                backends: pool.backends.clone(),
-                protocol: pool.options.protocol,
-                passes_host: pool.options.passes_host,
-                keeps_path,
-                sticky_cookie: pool.options.sticky_cookie.clone(),
-                closed: closed.clone(),
-                managers: None,
-            }
+        let redirect = find_redirect(self.proxy, router, kind);
+        let scheme = if kind == RouteKind::Https { "https" } else { "http" };
+        let route = Route {
+            name: if kind == router.kinds[0] { name } else { format!("{scheme}/{name}") },
+            service: service.id,
+            service_name: service.spec.name.clone(),
+            stack: stack_of(service.spec).cloned(),
+            kind,
+            rule: router.rule.clone(),
+            rule_text: router.rule_text.clone(),
+            priority: router.priority,
+            tls_domains: router.tls_domains.clone(),
+            middlewares: redirect.into_iter().chain(middlewares.steps.iter().copied().cloned()).collect(),
+            backends: pool.backends,
+            protocol: pool.options.protocol,
+            passes_host: pool.options.passes_host,
+            keeps_path,
+            sticky_cookie: pool.options.sticky_cookie,
+            closed,
+            managers: None,
         };
-        router.kinds.iter().enumerate().map(build_route).collect()
+        if router.implied_kind != Some(kind) || route.closed.is_some() {
+            return Some(route);
+        }
+        rank_implied_route(
+            route,
+            &self.middlewares.resolve(&[], &router.middlewares, service).expect("an open route has its middlewares").steps,
+        )
     }
 
     /// The error is the reason why the router's routes are closed.
     fn resolve_references(
         &self,
         router: &Router<'a>,
+        kind: RouteKind,
         service: &'a LabeledService<'a>,
         report: &mut Report,
     ) -> Result<(Pool, ResolvedMiddlewares<'a>), String> {
@@ -170,6 +200,7 @@ impl<'a> Resolver<'a> {
         if pool.backends.iter().any(|backend| self.unguarded.contains(&backend.service)) {
             return Err(GUARD_MISSING.to_owned());
         }
-        Ok((pool, self.middlewares.resolve(&router.middlewares, service)?))
+        let defaults = list_default_middlewares(self.proxy.entry_points(), kind);
+        Ok((pool, self.middlewares.resolve(&defaults, &router.middlewares, service)?))
     }
 }

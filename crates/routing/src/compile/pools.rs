@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::ServiceId;
 
 /// The target of a router that only redirects.
-const NO_TARGET: &str = "noop@internal";
+pub(super) const NO_TARGET: &str = "noop@internal";
 /// Bounds the comparisons for each router with an unknown target.
 const SUGGESTIONS_MAX: usize = 16;
 

@@ -3,14 +3,19 @@
 use super::restriction::{HIDDEN_NAME, StackBoundaries, confine};
 use crate::budget::{BudgetOwner, STACK_BYTES_MAX, select_fitting};
 use crate::labels::{
-    Definitions, Report, RouteLabels, has_routing_labels, is_traefik_label, measure_labels, read_route_labels, read_traefik_labels,
+    Definitions, Report, RouteLabels, has_routing_labels, is_traefik_label, measure_labels, read_proxy_middlewares, read_route_labels,
+    read_traefik_labels,
 };
+use std::sync::LazyLock;
 use swarm_types::{ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec, access::StackPolicy};
 
 /// Each compilation reads all labels. The largest services of a stack with more are not read, and have no routes.
 const READ_BYTES_MAX: usize = 2 * STACK_BYTES_MAX;
 /// More ports close the routes of a service, because the table and the firewalls list them for each task.
 const STORED_PORTS_MAX: usize = 256;
+
+/// Stands for the proxy's settings where a definition needs an owner.
+static SETTINGS: LazyLock<ServiceSpec> = LazyLock::new(ServiceSpec::default);
 
 pub(super) struct LabeledService<'a> {
     pub(super) id: ServiceId,
@@ -43,6 +48,23 @@ impl<'a> LabeledService<'a> {
             service.read_labels(proxy, report);
         }
         (services, reports)
+    }
+
+    /// Returns the owner of the middlewares in the proxy's settings. The routes that use an unusable one report it.
+    pub(super) fn of_settings(proxy: &'a ProxySpec) -> Self {
+        let id = ServiceId::from_random(*b"proxy's settings");
+        Self {
+            id,
+            spec: &SETTINGS,
+            shown_name: "(proxy)",
+            policy: None,
+            owner: BudgetOwner::new(None, id),
+            label_bytes: 0,
+            is_read: true,
+            definitions: Definitions { middlewares: read_proxy_middlewares(proxy, &mut Report::default()), ..Definitions::default() },
+            keeps_path: false,
+            error: None,
+        }
     }
 
     fn new(id: ServiceId, spec: &'a ServiceSpec, boundaries: StackBoundaries<'a>) -> Option<(Self, Report)> {
@@ -95,6 +117,10 @@ impl<'a> LabeledService<'a> {
     pub(super) fn disclose(&self, reason: String) -> String {
         if self.shown_name == HIDDEN_NAME { "it depends on an unusable definition of another stack".to_owned() } else { reason }
     }
+}
+
+pub(super) fn is_settings(spec: &ServiceSpec) -> bool {
+    std::ptr::eq(spec, &*SETTINGS)
 }
 
 pub(super) fn stack_of(spec: &ServiceSpec) -> Option<&String> {

@@ -116,6 +116,10 @@ impl RouteAdmission<'_> {
             let name = defined_name(reference).unwrap_or_else(|| reference.to_ascii_lowercase());
             let object = format!("traefik.http.{section}.{name}");
             let is_own = match self.stack_objects {
+                // The proxy gives the stack its own definition, or asks for the grant. Traefik would take the one in its file.
+                objects if section == "middlewares" && !self.shares_names && name.ends_with("@file") => {
+                    objects.is_none_or(|objects| objects.contains(&object) || objects.contains(object.trim_end_matches("@file")))
+                }
                 _ if name.contains('@') => false,
                 Some(objects) => objects.contains(&object),
                 None => !self.shares_names || self.has_stack_prefix(&name),

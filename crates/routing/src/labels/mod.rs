@@ -3,6 +3,7 @@
 mod fields;
 mod report;
 
+mod entry_points;
 mod guards;
 mod headers;
 mod load_balancer;
@@ -15,6 +16,7 @@ mod traefik;
 mod admission;
 
 pub use admission::{RouteAdmission, defined_objects};
+pub use entry_points::find_entry_point;
 pub use guards::parse_address;
 pub(crate) use load_balancer::{LoadBalancer, PoolOptions};
 pub(crate) use middlewares::{MiddlewareDefinition, redirect_to_https};
@@ -23,7 +25,8 @@ pub(crate) use report::Report;
 pub(crate) use router::{Router, Target};
 pub use swarm_route::{InvalidRouteLabel, check_route_labels};
 pub(crate) use swarm_route::{RouteLabels, read_route_labels};
-pub(crate) use traefik::{Definitions, is_traefik_label, read_traefik_labels};
+pub(crate) use traefik::{Definitions, is_traefik_label, read_proxy_middlewares, read_traefik_labels};
+pub use traefik::{check_proxy_middlewares, is_traefik_image};
 
 use crate::pattern::estimate_compiled_bytes;
 

@@ -1,6 +1,7 @@
 //! Reads the labels `traefik.http.routers.NAME.*`.
 
 use super::{
+    entry_points::{default_kind, find_implied_kind, read_entry_points},
     fields::{Fields, parse_number, parse_switch, split_list},
     load_balancer::PoolOptions,
 };
@@ -9,18 +10,17 @@ use crate::{
     route::RouteKind,
     rule::Rule,
     rule_parser::{parse_rule, salvage_hosts},
-    spelling::similar_word,
 };
 use std::rc::Rc;
-
-/// The usual names of Traefik's entry points for the ports 80 and 443, without `-` and `_`.
-const HTTP_ENTRY_POINTS: &[&str] = &["web", "http", "insecure", "webinsecure", "unsecure", "webhttp"];
-const HTTPS_ENTRY_POINTS: &[&str] = &["websecure", "https", "secure", "websecured", "webhttps", "webssl", "ssl", "tls"];
+use swarm_types::EntryPoints;
 
 /// A router of Traefik or one route of `swarm.route`. It becomes one route for each of `kinds`.
 pub(crate) struct Router<'a> {
     pub(crate) name: String,
     pub(crate) kinds: Vec<RouteKind>,
+    /// The one of `kinds` that only the proxy's settings ask for. Its route yields to one that labels ask for.
+    pub(crate) implied_kind: Option<RouteKind>,
+    pub(crate) names_entry_point: bool,
     pub(crate) rule: Rule,
     pub(crate) rule_text: String,
     pub(crate) priority: i64,
@@ -41,7 +41,7 @@ pub(crate) enum Target<'a> {
 }
 
 /// Returns `None` for a router without a rule.
-pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>) -> Option<Router<'a>> {
+pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>, entry_points: &EntryPoints) -> Option<Router<'a>> {
     let rule_field = fields.take("rule");
     let parsed_rule = rule_field.and_then(|field| parse_rule(field.value).map_err(|error| fields.reject(field, error)).ok());
     let explicit_priority = fields.optional("priority", parse_number::<i64>).filter(|priority| *priority != 0);
@@ -50,11 +50,16 @@ pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>) -> Option<
     let has_tls_section = fields.has_section("tls");
     let has_tls = fields.optional("tls", parse_switch).unwrap_or(has_tls_section);
     let tls_domains = read_tls_domains(&mut fields);
-    let kinds = read_entry_points(&mut fields, has_tls);
+    let named = fields.take("entrypoints").filter(|field| !field.value.is_empty());
+    let mut kinds = read_entry_points(&mut fields, named, has_tls, entry_points);
+    let implied_kind = find_implied_kind(&kinds, named.is_some(), entry_points);
+    kinds.extend(implied_kind);
     fields.take("tls.certresolver");
     fields.take("rulesyntax");
-    if let Some(field) = fields.take("tls.options").filter(|field| !matches!(field.value, "" | "default" | "default@file")) {
-        fields.close(field, ", and the options may require client certificates");
+    if let Some(field) = fields.take("tls.options").filter(|field| !matches!(field.value, "" | "default" | "default@file"))
+        && !entry_points.tls_options.contains(&field.value.to_ascii_lowercase())
+    {
+        fields.close(field, ", and the options may require client certificates; `swarm route import` reads them from Traefik's file");
     }
     fields.ignore(&["observability"], "");
     fields.close_on(&["parentrefs"], "");
@@ -69,6 +74,8 @@ pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>) -> Option<
         has_explicit_priority: explicit_priority.is_some(),
         claims_requests: parsed_rule.is_some() && !kinds.is_empty(),
         kinds: if kinds.is_empty() { vec![default_kind(has_tls)] } else { kinds },
+        implied_kind,
+        names_entry_point: named.is_some(),
         rule_text: parsed_rule.as_ref().and_then(Rule::host_and_path).unwrap_or_else(|| text.replace(char::is_control, " ")),
         rule: parsed_rule.unwrap_or_else(|| salvage_hosts(text)),
         tls_domains,
@@ -80,10 +87,6 @@ pub(super) fn read_router<'a>(name: &str, mut fields: Fields<'a, '_>) -> Option<
 
 pub(super) fn default_priority(rule: &str) -> i64 {
     i64::try_from(rule.len()).unwrap_or(i64::MAX)
-}
-
-fn default_kind(has_tls: bool) -> RouteKind {
-    if has_tls { RouteKind::Https } else { RouteKind::Http }
 }
 
 fn read_tls_domains(fields: &mut Fields<'_, '_>) -> Vec<String> {
@@ -99,35 +102,4 @@ fn read_tls_domains(fields: &mut Fields<'_, '_>) -> Vec<String> {
         }
     }
     domains
-}
-
-/// Returns no kinds and closes the router if all its entry points are unknown, because they may be private ports.
-fn read_entry_points(fields: &mut Fields<'_, '_>, has_tls: bool) -> Vec<RouteKind> {
-    let Some(field) = fields.take("entrypoints").filter(|field| !field.value.is_empty()) else {
-        return vec![default_kind(has_tls)];
-    };
-    let mut kinds = Vec::new();
-    let mut unknown = Vec::new();
-    for name in split_list(field.value) {
-        let plain_name = name.to_ascii_lowercase().replace(['-', '_'], "");
-        let is_numbered = name.ends_with(|last: char| last.is_ascii_digit());
-        if HTTPS_ENTRY_POINTS.contains(&plain_name.as_str()) {
-            // Traefik's static configuration usually turns TLS on for this entry point.
-            kinds.push(RouteKind::Https);
-        } else if HTTP_ENTRY_POINTS.contains(&plain_name.as_str()) {
-            kinds.push(default_kind(has_tls));
-        } else if let Some(similar) = similar_word(name, ["web", "websecure", "http", "https"]).filter(|_| !is_numbered) {
-            fields.reject(field, format_args!("unknown entry point {name}; did you mean {similar}?"));
-            kinds.push(default_kind(has_tls || HTTPS_ENTRY_POINTS.contains(&similar)));
-        } else {
-            unknown.push(name);
-        }
-    }
-    let advice = format!(" for {}; the entry points are web (or http) and websecure (or https)", unknown.join(", "));
-    if kinds.is_empty() {
-        fields.close(field, &advice);
-    } else if !unknown.is_empty() {
-        fields.report.warn(format!("the label {} has no effect{advice}", field.label));
-    }
-    [RouteKind::Https, RouteKind::Http].into_iter().filter(|kind| kinds.contains(kind)).collect()
 }

@@ -84,6 +84,8 @@ fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, r
         rule_text: name.clone(),
         name,
         kinds: vec![RouteKind::Https, RouteKind::RedirectTwin],
+        implied_kind: None,
+        names_entry_point: true,
         priority: priority_of(&route),
         has_explicit_priority: false,
         claims_requests: true,

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::spelling::{similar_word, suggestion};
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_types::{Labels, ProxySpec};
+use swarm_types::{Labels, ProxySpec, ServiceId};
 
 const PREFIX: &str = "traefik.";
 /// The parts of a name that only labels of Traefik 1 have.
@@ -54,7 +54,7 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
     for (reason, names) in groups.ineffective {
         report.warn(format!("these labels have no effect, because {reason}: {}", names.join(", ")));
     }
-    definitions.routers = read_routers(groups.routers, report);
+    definitions.routers = read_routers(groups.routers, proxy, report);
     for (name, fields) in groups.load_balancers {
         let load_balancer = read_load_balancer(&name, Fields::new(fields, report));
         definitions.load_balancers.insert(name, load_balancer);
@@ -66,13 +66,48 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
     definitions
 }
 
-fn read_routers<'a>(groups: BTreeMap<String, Vec<Field<'a>>>, report: &mut Report) -> Vec<Router<'a>> {
+/// Reads the middlewares in the settings. Their names include the provider.
+pub(crate) fn read_proxy_middlewares<'a>(proxy: &'a ProxySpec, report: &mut Report) -> BTreeMap<String, MiddlewareDefinition<'a>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (label, value) in proxy.middlewares.iter().flatten() {
+        if let Some((name, key)) = ProxySpec::split_middleware_key(label) {
+            groups.entry(name).or_default().push(Field { label, key, value: value.trim() });
+        }
+    }
+    groups.into_iter().map(|(name, fields)| (name.to_owned(), read_middleware(name, &fields, proxy, report))).collect()
+}
+
+/// Names the middlewares in the settings that close their routes, and the options without effect.
+#[must_use]
+pub fn check_proxy_middlewares(proxy: &ProxySpec) -> Vec<String> {
+    let mut report = Report::default();
+    let mut messages = Vec::new();
+    for (name, definition) in read_proxy_middlewares(proxy, &mut report) {
+        if let MiddlewareDefinition::Unusable(reason) = definition {
+            messages.push(format!("the middleware {name} closes its routes: {reason}"));
+        }
+    }
+    for problem in report.into_problems(ServiceId::from_random([0; 16])) {
+        if !messages.iter().any(|message| message.ends_with(&problem.message)) {
+            messages.push(problem.message);
+        }
+    }
+    messages
+}
+
+/// Whether an image is Traefik itself, from any registry.
+#[must_use]
+pub fn is_traefik_image(image: &str) -> bool {
+    image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()) == Some("traefik")
+}
+
+fn read_routers<'a>(groups: BTreeMap<String, Vec<Field<'a>>>, proxy: &ProxySpec, report: &mut Report) -> Vec<Router<'a>> {
     let mut routers = Vec::new();
     let mut unattached_middlewares = Vec::new();
     for (name, fields) in groups {
         let fields = Fields::new(fields, report);
         let has_middlewares = fields.has_section("middlewares");
-        match read_router(&name, fields) {
+        match read_router(&name, fields, proxy.entry_points()) {
             Some(router) => routers.push(router),
             None if has_middlewares && unattached_middlewares.len() < SPELL_CHECKS_MAX => unattached_middlewares.push(name),
             None => report.warn(describe_missing_rule(&name)),
@@ -141,6 +176,7 @@ impl<'a> LabelGroups<'a> {
             "serverstransports" => return self.ineffective.entry("the proxy has no transport settings").or_default().push(label),
             _ => return report.error(format!("unknown label {label}{}", suggestion(section, ["routers", "services", "middlewares"]))),
         };
+        let name = name.strip_suffix("@file").filter(|_| section.eq_ignore_ascii_case("middlewares")).unwrap_or(name);
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic() && !b"@\"\\".contains(&byte)) {
             return report.error(format!("invalid label {label}: {name:?} is not a name"));
         }

@@ -34,8 +34,12 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(specs: &[ServiceSpec]) -> Self {
+        Self::with_settings(specs, &ProxySpec::default())
+    }
+
+    pub(crate) fn with_settings(specs: &[ServiceSpec], proxy: &ProxySpec) -> Self {
         let services: Vec<_> = specs.iter().enumerate().map(|(position, spec)| (id(position), spec)).collect();
-        let set = compile(&services, &ProxySpec::default());
+        let set = compile(&services, proxy);
         Self { table: RouteTable::new(set.routes.iter().map(|route| (Arc::new(route.clone()), route.clone()))), set }
     }
 

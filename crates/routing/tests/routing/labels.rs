@@ -47,7 +47,7 @@ fn a_guard_that_cannot_be_applied_is_a_warning_and_closes_the_route() {
     for (labels, text) in [
         ("", "no service defines the middleware auth yet"),
         ("m.auht.compress=true", "did you mean auht?"),
-        ("r.app.middlewares=auth@file; m.auth.compress=true", "auth@file is not supported"),
+        ("r.app.middlewares=auth@consul; m.auth.compress=true", "auth@consul is not supported"),
         ("m.auth.basicauth.usersfile=/users", "usersfile is not supported"),
         ("m.auth.digestauth.users=a:b:c", "digestauth"),
         ("m.auth.plugin.bouncer.enabled=true", "plugin"),

@@ -5,6 +5,7 @@ mod budget;
 #[cfg(test)]
 mod cluster;
 #[cfg(test)]
+mod entry_points;
 mod labels;
 #[cfg(test)]
 mod matching;
