@@ -54,4 +54,4 @@ pub use service_history::{ServiceHistory, ServiceRevision};
 pub use stacks::*;
 pub use tables::State;
 pub use task_table::TaskClass;
-pub use volumes::{CopyState, Departure, Volume, VolumeCopy, VolumeMove, VolumeTables, WriterOrigin};
+pub use volumes::{CopyState, Departure, Volume, VolumeCopy, VolumeMove, VolumeTables};

@@ -8,18 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_types::{NodeId, ServiceId, Timestamp, Version, VolumeId, VolumeMoveId, claims::CopyCondition, volumes::MovePhase};
-
-/// Tells whether one stack file lists two services that write the same data. `docker stack deploy` never sends its file, but it writes
-/// all services of the file over one connection.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct WriterOrigin {
-    /// The connection over which a client last wrote the service. Zero if it is unknown.
-    pub connection: u64,
-    /// The services that wrote its sticky data before its creation, and that no file has listed beside it.
-    pub unlisted_writers: BTreeSet<ServiceId>,
-}
+use swarm_types::{NodeId, Timestamp, Version, VolumeId, VolumeMoveId, claims::CopyCondition, volumes::MovePhase};
 
 /// The local volumes with one name, or the binds with one path.
 ///

@@ -1,0 +1,13 @@
+//! Defines the stored objects: their API fields, and the internal fields that managers keep in addition.
+
+mod cluster;
+mod network;
+mod node;
+mod service;
+mod task;
+
+pub use cluster::*;
+pub use network::*;
+pub use node::*;
+pub use service::*;
+pub use task::*;

@@ -1,0 +1,180 @@
+//! Defines a stored task, with the history of its slot.
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use swarm_types::{GenericResource, NetworkId, NodeId, PortConfig, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp, Version};
+use thin_vec::ThinVec;
+
+/// A stored task. To stay small it refers to its template by id, and an empty list takes one word.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Task {
+    pub id: TaskId,
+    #[serde(default)]
+    pub version: Version,
+    pub created_at: Timestamp,
+    pub updated_at: Timestamp,
+    /// `None` for attachments.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_id: Option<ServiceId>,
+    /// 1…N for replicated services, 0 for global ones.
+    #[serde(default)]
+    pub slot: u64,
+    /// Set by the scheduler, or at creation for global services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_id: Option<NodeId>,
+    pub spec: SpecId,
+    pub status: TaskStatus,
+    pub desired_state: TaskState,
+    /// The end of the restart delay. The desired state stays `ready` until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_after: Option<Timestamp>,
+    /// The desired state stays `ready` until the predecessor has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<Box<Predecessor>>,
+    /// The task in whose network namespace a sidecar runs. Both have the same slot and the same node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<Box<TaskId>>,
+    /// Set on the old task and its successors during a drain or a relocation of the slot. Until this time the old task may keep running, and
+    /// the move counts against the parallelism.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_deadline: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relocation: Option<Box<crate::Relocation>>,
+    /// The slot's restarts with this template, oldest first, including the one that created this task. Holds at most `max_attempts`
+    /// entries.
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub restarts: ThinVec<Timestamp>,
+    /// The slot's recent failures with this template, oldest first. The scheduler ranks nodes with many failures last.
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub failures: ThinVec<NodeFailure>,
+    /// Whether the task has given up its slot: it has a successor, or the planner stopped it. An ended task without this flag keeps its
+    /// slot, because the restart policy allows no replacement.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
+    /// Whether an update created the task and therefore monitors it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_update: bool,
+    /// Whether this is an extra task of a canary. Its slot counts as no replica.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub canary: bool,
+    /// Whether the task gets no new connections, because an update replaces one of its sidecars.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_sidecar: bool,
+    /// Read it with [`Task::deferred_stop`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred_stop: Option<DeferredStop>,
+    /// The leader's time of the first `running` report. An update's monitor period counts from here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub running_since: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub generic_resources: ThinVec<GenericResource>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job_iteration: Option<Version>,
+    /// One entry per network. The task releases the addresses when it ends, and the entries remain for display.
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub attachments: ThinVec<Attachment>,
+}
+
+/// A task's addresses on one network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    pub network: NetworkId,
+    /// One address per address family, with the prefix length of its subnet. Empty on a node-local network.
+    pub addresses: Vec<IpNet>,
+}
+
+/// A failure of one of the slot's tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeFailure {
+    pub node: NodeId,
+    /// The time by the leader's clock.
+    pub at: Timestamp,
+}
+
+/// Keeps the desired state `shutdown` from the agent of a task that was replaced because its node was down, until the successor runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeferredStop {
+    /// The task gets no connections.
+    NodeDown,
+    /// The node has returned, and the task is in service.
+    Serving,
+}
+
+/// The task of the same slot that must end before a new task starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Predecessor {
+    pub task: TaskId,
+    /// The deadline of the wait. Unset while the predecessor is still desired: it stops when the new task is ready.
+    pub until: Timestamp,
+}
+
+impl Task {
+    /// Creates a task without a service, a node and a history. Its desired state is `running`.
+    #[must_use]
+    pub fn new(id: TaskId, spec: SpecId, now: Timestamp) -> Self {
+        Self {
+            id,
+            version: Version::default(),
+            created_at: now,
+            updated_at: now,
+            service_id: None,
+            slot: 0,
+            node_id: None,
+            spec,
+            status: TaskStatus::default(),
+            desired_state: TaskState::Running,
+            start_after: None,
+            predecessor: None,
+            primary: None,
+            drain_deadline: None,
+            relocation: None,
+            restarts: ThinVec::new(),
+            failures: ThinVec::new(),
+            replaced: false,
+            by_update: false,
+            canary: false,
+            awaits_sidecar: false,
+            deferred_stop: None,
+            running_since: None,
+            generic_resources: ThinVec::new(),
+            job_iteration: None,
+            attachments: ThinVec::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn predecessor(&self) -> Option<Predecessor> {
+        self.predecessor.as_deref().copied()
+    }
+
+    #[must_use]
+    pub fn primary(&self) -> Option<TaskId> {
+        self.primary.as_deref().copied()
+    }
+
+    /// Returns `None` once the task has ended or is being removed.
+    #[must_use]
+    pub fn deferred_stop(&self) -> Option<DeferredStop> {
+        self.deferred_stop.filter(|_| self.status.state == TaskState::Running && self.desired_state == TaskState::Shutdown)
+    }
+
+    /// Whether DNS, the load balancers and the proxies send new connections to the task.
+    #[must_use]
+    pub fn is_in_service(&self) -> bool {
+        self.can_serve() && !self.awaits_sidecar
+    }
+
+    /// Like [`Self::is_in_service`], regardless of the sidecars.
+    #[must_use]
+    pub fn can_serve(&self) -> bool {
+        self.status.state == TaskState::Running
+            && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
+            && (self.desired_state <= TaskState::Complete || self.deferred_stop() == Some(DeferredStop::Serving))
+    }
+
+    /// Returns the host-mode ports that the agent reported. While the list is empty, the ports of the template apply.
+    #[must_use]
+    pub fn open_ports(&self) -> &[PortConfig] {
+        &self.status.port_status.ports
+    }
+}
