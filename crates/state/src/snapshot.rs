@@ -146,7 +146,8 @@ impl<'a> Section<'a> {
     }
 }
 
-struct ByteCounter(u64);
+/// A writer that keeps only the number of bytes.
+pub struct ByteCounter(pub u64);
 
 impl Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde_json::{Serializer, ser::Formatter};
 use std::io::{self, Write};
+use swarm_state::snapshot::ByteCounter;
 
 /// An empty text in a list takes three bytes of JSON, and about this many in memory.
 const ITEM_OVERHEAD: &[u8] = &[b' '; 32];
@@ -27,18 +28,5 @@ impl Formatter for PaddingFormatter {
 
     fn begin_object_key<W: Write + ?Sized>(&mut self, writer: &mut W, _is_first: bool) -> io::Result<()> {
         writer.write_all(ITEM_OVERHEAD)
-    }
-}
-
-struct ByteCounter(u64);
-
-impl Write for ByteCounter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len() as u64;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
