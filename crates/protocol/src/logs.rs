@@ -12,6 +12,7 @@
 
 use bytes::{BufMut, BytesMut};
 use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ast::{self, Ast, ClassPerl, ClassPerlKind, ClassSetItem, Span};
 use serde::{Deserialize, Serialize};
 use swarm_types::{RemoteManager, ServiceId, SubscriptionId, TaskId, Timestamp};
 
@@ -28,8 +29,9 @@ pub const LOG_MESSAGE_BYTES_MAX: usize = ENTRY_BYTES_MAX + CHUNK_BYTES + 1024;
 pub const KEPT_LOGS_MAX: usize = 4096;
 
 const PATTERN_BYTES_MAX: usize = 1024;
-/// The time for one byte of a log grows with the size of the compiled pattern.
-const COMPILED_PATTERN_BYTES_MAX: usize = 64 << 10;
+/// The time for one byte of a log grows with the size of the compiled pattern. A dot takes about 1 KiB.
+const COMPILED_PATTERN_BYTES_MAX: usize = 256 << 10;
+const NO_PROPERTIES: &str = r"Unicode properties such as \p{L} are not supported";
 
 const HEADER_BYTES: usize = 8;
 
@@ -122,7 +124,9 @@ impl LogOptions {
     }
 }
 
-/// A regular expression for the text of an entry. Its time is linear in the length of the text. Classes and cases cover only ASCII.
+/// A regular expression for the text of an entry. Its time is linear in the length of the text.
+///
+/// It matches characters of UTF-8. As in Go, `\w`, `\d`, `\s` and `\b` cover only ASCII.
 #[derive(Debug, Clone)]
 pub struct LogPattern(Regex);
 
@@ -135,7 +139,9 @@ impl LogPattern {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(InvalidPattern(format!("it has more than {PATTERN_BYTES_MAX} bytes")));
         }
-        let compiled = RegexBuilder::new(text).unicode(false).size_limit(COMPILED_PATTERN_BYTES_MAX).build();
+        let parsed = ast::parse::Parser::new().parse(text).map_err(|error| InvalidPattern(error.kind().to_string()))?;
+        let rewritten = ast::visit(&parsed, AsciiEscapes { pattern: text, copied_bytes: 0, rewritten: String::new() })?;
+        let compiled = RegexBuilder::new(&rewritten).size_limit(COMPILED_PATTERN_BYTES_MAX).build();
         compiled.map(Self).map_err(|error| match error {
             // The lines before the last one draw the position.
             regex::Error::Syntax(text) => InvalidPattern(text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()),
@@ -146,6 +152,58 @@ impl LogPattern {
     #[must_use]
     pub fn is_match(&self, text: &[u8]) -> bool {
         self.0.is_match(text)
+    }
+}
+
+/// Rewrites the escapes whose Unicode forms are costly: one `\w` would nearly reach the size limit, and `\b` would disable the DFA.
+struct AsciiEscapes<'a> {
+    pattern: &'a str,
+    copied_bytes: usize,
+    rewritten: String,
+}
+
+impl AsciiEscapes<'_> {
+    fn replace(&mut self, span: Span, text: &str) {
+        self.rewritten.extend([&self.pattern[self.copied_bytes..span.start.offset], text]);
+        self.copied_bytes = span.end.offset;
+    }
+
+    fn replace_class(&mut self, class: &ClassPerl) {
+        let name = match class.kind {
+            ClassPerlKind::Digit => "digit",
+            ClassPerlKind::Space => "space",
+            ClassPerlKind::Word => "word",
+        };
+        self.replace(class.span, &format!("[{}[:{name}:]]", if class.negated { "^" } else { "" }));
+    }
+}
+
+impl ast::Visitor for AsciiEscapes<'_> {
+    type Output = String;
+    type Err = InvalidPattern;
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), InvalidPattern> {
+        let span = *node.span();
+        match node {
+            Ast::ClassPerl(class) => self.replace_class(class),
+            Ast::ClassUnicode(_) => return Err(InvalidPattern(NO_PROPERTIES.to_owned())),
+            Ast::Assertion(_) => self.replace(span, &format!("(?-u:{})", &self.pattern[span.start.offset..span.end.offset])),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), InvalidPattern> {
+        match item {
+            ClassSetItem::Perl(class) => self.replace_class(class),
+            ClassSetItem::Unicode(_) => return Err(InvalidPattern(NO_PROPERTIES.to_owned())),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<String, InvalidPattern> {
+        Ok(self.rewritten + &self.pattern[self.copied_bytes..])
     }
 }
 
@@ -237,6 +295,16 @@ mod tests {
         for bad in [[4, 0, 0, 0, 0, 0, 0, 0], [1, 1, 0, 0, 0, 0, 0, 0], [1, 0, 0, 0, 1, 0, 0, 0], *b"2026-01-"] {
             assert_eq!(Entry::take(&mut &bad[..]), Err(InvalidEntry), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_pattern_matches_characters() {
+        let matches = |pattern| LogPattern::parse(pattern).unwrap().is_match("Über 12 €".as_bytes());
+        for pattern in ["^.ber", "^[^a]ber", "^[ÄÖÜ]b", "(?i)über", r"^\S{4}\s\b[\d.]+\b\W.$", r"^[^\s\d]\w{3} ", "^.{9,200}$"] {
+            assert!(matches(pattern), "{pattern}");
+        }
+        assert!(!matches("^..ber") && !matches("[äö]") && !matches(r"\\d"));
+        assert!(LogPattern::parse(r"\pL").is_err());
     }
 
     #[test]
