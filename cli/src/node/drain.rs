@@ -42,7 +42,7 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
     wait_until_moved(id, name, &slots, cli).await
 }
 
-/// Returns the slots that run on the node, and those that an earlier drain has stopped and that have found no other node.
+/// Returns the slots that run on the node, and those that an earlier attempt has stopped or moved.
 pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
     let mut tasks: Vec<Task> = outlast_outage(async || Ok(cli.api.get("/tasks").await?)).await?;
     tasks.retain(|task| task.slot > 0 && task.node_id.is_some() && task.job_iteration.is_none());
@@ -54,8 +54,20 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
     let services: Vec<Service> = outlast_outage(async || Ok(cli.api.get("/services").await?)).await?;
     let slots_of = |service: &Service| moved.iter().filter(|task| task.service_id == Some(service.id)).map(|task| task.slot).collect();
     let mut slots: Slots = services.iter().map(|service| (service.spec.name.clone(), slots_of(service))).collect();
+    let path = format!("{}?node={node}&limit=0", paths::read_summary("drain"));
+    let text = outlast_outage(async || cli.api.find_permitted_text(&path).await).await?;
+    let DrainPreview { moved_slots } = crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
+    for (service, numbers) in moved_slots {
+        slots.entry(service).or_default().extend(numbers);
+    }
     slots.retain(|_, numbers| !numbers.is_empty());
     Ok(slots)
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct DrainPreview {
+    moved_slots: Slots,
 }
 
 /// Succeeds only when the node is empty and its slots run again.

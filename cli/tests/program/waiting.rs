@@ -17,6 +17,17 @@ fn task(number: u32, state: &str, desired: &str) -> Value {
 /// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the poll number to the tasks. The fiftieth
 /// poll fails, so that no test hangs. The first reads of the tasks meet an election and a slow manager.
 fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static) -> FakeDaemon {
+    daemon_with(&[], node_state, availability, tasks)
+}
+
+/// `extra` holds further responses by the end of their path.
+fn daemon_with(
+    extra: &[(&'static str, Value)],
+    node_state: &str,
+    availability: &str,
+    tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static,
+) -> FakeDaemon {
+    let extra = extra.to_vec();
     let polls = AtomicU32::new(0);
     let has_leader = AtomicBool::new(false);
     let has_manager = AtomicBool::new(false);
@@ -26,6 +37,9 @@ fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value
     let service = json!({"ID": id('s'), "Version": {"Index": SERVICE_VERSION}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
         "Spec": {"Name": "web", "Mode": {"Replicated": {"Replicas": 1}}, "UpdateConfig": {"Monitor": 3_600_000_000_000_u64}}});
     FakeDaemon::new(move |request| {
+        if let Some((_, response)) = extra.iter().find(|(end, _)| request.route.ends_with(end)) {
+            return Some((200, response.to_string()));
+        }
         let response = match request.route.as_str() {
             "GET /tasks" if !has_leader.swap(true, Ordering::SeqCst) => {
                 return Some((500, json!({"message": "The swarm does not have a leader."}).to_string()));
@@ -106,4 +120,13 @@ fn an_update_that_is_rolled_back_fails() {
         "Spec": {"Name": "web"}, "UpdateStatus": {"State": "rollback_completed", "Message": "rollback completed"}});
     let run = FakeDaemon::new(move |_| Some((200, service.to_string()))).run("service update --env-add A=1 web");
     assert_eq!((run.err.as_str(), run.code), ("service web was not updated: rollback completed\n", 1));
+}
+
+#[test]
+fn a_repeated_drain_fails_while_a_moved_slot_is_down() {
+    let mut failed = task(7, "failed", "shutdown");
+    failed["NodeID"] = id('y').into();
+    let daemon = daemon_with(&[("/drain", json!({"MovedSlots": {"web": [1]}}))], "ready", "drain", move |_| vec![failed.clone()]);
+    let run = daemon.run("node drain h1");
+    assert!(run.code == 1 && run.err.contains("web.1 does not run"), "{run:?}");
 }

@@ -2,10 +2,11 @@
 
 use crate::{NaturalOrder, Page, Parameters, SummaryError, tasks::task_name};
 use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{View, resolve};
 use swarm_health::node_name;
 use swarm_planner::{DrainOutcome, has_anonymous_data, is_up_to_date, preview_drain, volume_uses};
-use swarm_state::{State, Task};
+use swarm_state::{CopyState, Node, State, Task};
 use swarm_types::{
     NodeId, ServiceSpec,
     access::Right,
@@ -22,6 +23,8 @@ pub struct DrainPreview {
     page: Page<DrainMove>,
     /// Covers the tasks of all pages.
     warnings: Vec<DrainWarning>,
+    /// The slots that the current drain or the move of a volume has taken from the node, by the name of their service.
+    moved_slots: BTreeMap<String, BTreeSet<u64>>,
 }
 
 impl DrainPreview {
@@ -68,7 +71,20 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
         };
         DrainMove { task: name.clone(), outcome, detail: detail.to_owned() }
     });
-    Ok(DrainPreview { page, warnings })
+    Ok(DrainPreview { page, warnings, moved_slots: find_moved_slots(state, node) })
+}
+
+fn find_moved_slots(state: &State, node: &Node) -> BTreeMap<String, BTreeSet<u64>> {
+    let drained = node.drained_slots.iter().filter_map(|(id, slot)| Some((state.service(*id)?.current.spec.name.clone(), *slot)));
+    let has_moved = |used: &VolumeUse| {
+        used.slot > 0 && state.volumes().named(&used.volume).and_then(|volume| volume.state_on(node.id())) == Some(CopyState::Kept)
+    };
+    let uses = volume_uses(state, state.services().map(|service| &**service), None).into_iter().filter(has_moved);
+    let mut slots = BTreeMap::<_, BTreeSet<_>>::new();
+    for (service, slot) in drained.chain(uses.map(|used| (used.service, used.slot))) {
+        slots.entry(service).or_default().insert(slot);
+    }
+    slots
 }
 
 /// Names a replica that may not run again, although another node could take it.

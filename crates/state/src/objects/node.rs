@@ -1,7 +1,7 @@
 //! Defines a stored node.
 
 use serde::{Deserialize, Serialize};
-use swarm_types::{Node as ApiNode, NodeId, Role, Timestamp, Version};
+use swarm_types::{Node as ApiNode, NodeId, Role, ServiceId, Timestamp, Version};
 
 /// A stored node. `api.manager_status` is never stored, because leadership and reachability are determined per request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -49,6 +49,9 @@ pub struct Node {
     /// Set from a refused session until the next accepted one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch_claim: Option<swarm_types::EpochClaim>,
+    /// The replicas that the node had when its drain began. A crash loop soon removes their old tasks from the history.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drained_slots: Vec<(ServiceId, u64)>,
 }
 
 impl Node {

@@ -14,8 +14,9 @@ use crate::{
 use serde::Deserialize;
 use std::sync::Arc;
 use swarm_access::View;
+use swarm_planner::is_desired;
 use swarm_state::{Change, Guard, Node, Object, State, Table};
-use swarm_types::{InvalidWord, Labels, NodeSpec, Role, Version};
+use swarm_types::{Availability, InvalidWord, Labels, NodeSpec, Role, Version};
 
 pub(in crate::api) struct UpdateNode {
     spec: NodeSpec,
@@ -67,7 +68,13 @@ impl StatefulSteps for UpdateNode {
         Ok(if demotes { vec![Guard::Unchanged(Table::Nodes, state.applied())] } else { Vec::new() })
     }
 
-    fn plan(&self, _: &State, mut node: Node) -> ApiResult<WritePlan<()>> {
+    fn plan(&self, state: &State, mut node: Node) -> ApiResult<WritePlan<()>> {
+        if self.spec.availability != Availability::Drain {
+            node.drained_slots.clear();
+        } else if node.api.spec.availability != Availability::Drain {
+            let replicas = state.tasks_of_node(node.id()).filter(|task| is_desired(task) && task.slot > 0 && task.job_iteration.is_none());
+            node.drained_slots = replicas.filter_map(|task| Some((task.service_id?, task.slot))).collect();
+        }
         node.api.spec = self.spec.clone();
         node.api.updated_at = crate::now();
         node.spec_version = Version::default();

@@ -172,3 +172,20 @@ async fn only_a_worker_that_is_down_is_removed_unless_forced() {
     let (status, body) = world.delete("/nodes/w2").await;
     assert_eq!((status, message(&body)), (StatusCode::NOT_FOUND, "node w2 not found"));
 }
+
+#[tokio::test]
+async fn a_drain_remembers_its_slots_until_it_ends() {
+    let world = World::new();
+    world.worker(2, "w1").await;
+    let web = world.service("web").await;
+    let moved = world.task(1, web, 1, Some(2)).await;
+    world.task(2, web, 2, Some(1)).await;
+    for (availability, expected) in [("drain", json!({"web": [1]})), ("drain", json!({"web": [1]})), ("active", json!({}))] {
+        let version = world.store.state().node(node_id(2)).unwrap().api.version.index;
+        world.post(&format!("/nodes/w1/update?version={version}"), &node_spec("worker", availability)).await;
+        let mut task = (**world.store.state().task(moved).unwrap()).clone();
+        task.desired_state = swarm_types::TaskState::Shutdown;
+        world.put(Object::Task(Arc::new(task))).await;
+        assert_eq!(world.get("/swarm/summaries/drain?node=w1").await.1["MovedSlots"], expected, "{availability}");
+    }
+}
