@@ -74,7 +74,7 @@ struct DrainPreview {
 pub(super) async fn wait_until_moved(id: NodeId, name: &str, slots: &Slots, cli: &Cli) -> CliResult {
     wait_until_empty(id, name, cli).await?;
     let result = wait_for_slots(slots, PLACEMENT_TIMEOUT, cli).await;
-    result.map_err(|error| CliError::new(format!("node {name} is empty, but not all of its tasks run elsewhere:\n{error}")))
+    result.map_err(|error| CliError::new(format!("node {name} is empty, but not all of its tasks work elsewhere:\n{error}")))
 }
 
 /// Skips the binds. The moves and the preview of the drain name them.

@@ -3,13 +3,13 @@
 use super::{create::read_data, kind::PayloadKind, versions::VersionList};
 use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::CliResult;
+use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::query::escape;
 use crate::render::canary::read_canary;
 use crate::service::flags::WaitFlags;
-use crate::service::progress::{WaitGoal, wait_for_all};
-use crate::wait::{poll, require};
+use crate::service::progress::{WaitGoal, read_obstacles, wait_for_all};
+use crate::wait::{outlast_outage, poll, require};
 use std::time::Duration;
 use swarm_types::{PIN_LABEL, PayloadObject, PayloadSpec, Service, Timestamp, UpdateState};
 
@@ -51,20 +51,43 @@ pub(super) async fn run(kind: PayloadKind, args: &UpdateArgs, invocation: &Invoc
         }
     }
     let quiet = args.wait.quiet.unwrap_or_default();
-    if after == before {
-        return wait_for_all(WaitGoal::Convergence, &followers, quiet, cli).await;
-    }
     let stored: PayloadObject<String> = cli.api.get(&format!("{}/{id}", kind.path())).await?;
     poll(FOLLOW_TIMEOUT, async || {
         let versions = VersionList::fetch(kind, cli).await?;
         for name in followers.iter().filter(|name| !versions.has_reached(&id, name, after)) {
             let service: Service = cli.api.get(&format!("/services/{name}")).await?;
-            require(is_rolled_back_since(&service, stored.updated_at), format!("service {name} does not have version {after} yet"))?;
+            // Without the manager's judgement, an unchanged version may never arrive.
+            let is_final =
+                has_rejected(name, &id, cli).await?.unwrap_or(after == before) || is_rolled_back_since(&service, stored.updated_at);
+            require(is_final, format!("service {name} does not have version {after} yet"))?;
         }
         Ok(())
     })
     .await?;
-    wait_for_all(WaitGoal::Verdict, &followers, quiet, cli).await
+    if after != before {
+        return wait_for_all(WaitGoal::Verdict, &followers, quiet, cli).await;
+    }
+    // The last rollback of a service may concern another change, so only the versions decide.
+    require_accepted(&followers, &id, cli).await?;
+    wait_for_all(WaitGoal::Convergence, &followers, quiet, cli).await?;
+    require_accepted(&followers, &id, cli).await
+}
+
+async fn require_accepted(services: &[String], id: &str, cli: &Cli) -> CliResult {
+    let mut failures = Vec::new();
+    for name in services {
+        if outlast_outage(async || has_rejected(name, id, cli).await).await? == Some(true) {
+            failures.push(CliError::new(format!(
+                "service {name} keeps an older version, because a rollback has rejected this one. \
+                 To try it again, run `swarm service update --pin old {name}` and then `swarm service update --pin '' {name}`."
+            )));
+        }
+    }
+    CliError::join(failures)
+}
+
+async fn has_rejected(service: &str, id: &str, cli: &Cli) -> CliResult<Option<bool>> {
+    Ok(read_obstacles(service, cli).await?.map(|obstacles| obstacles.rejected_payloads.iter().any(|rejected| rejected == id)))
 }
 
 /// A service may have tried the version and left it between two polls.

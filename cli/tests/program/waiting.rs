@@ -130,3 +130,49 @@ fn a_repeated_drain_fails_while_a_moved_slot_is_down() {
     let run = daemon.run("node drain h1");
     assert!(run.code == 1 && run.err.contains("web.1 does not run"), "{run:?}");
 }
+
+#[test]
+fn each_command_fails_beside_a_stopped_dependency() {
+    let obstacles = json!({"Dependencies": [{"Message": "web depends on db", "IsStarting": false}]});
+    let mut running = task(9, "running", "running");
+    running["Status"]["ContainerStatus"] = json!({"Healthy": true});
+    let daemon = daemon_with(&[("/obstacles", obstacles)], "ready", "active", move |_| vec![running.clone()]);
+    for line in ["service update --env-add A=1 web", "service scale web=1", "service rollback web"] {
+        let run = daemon.run(line);
+        assert_eq!((run.err.as_str(), run.code), ("web depends on db\n", 1), "{line}");
+    }
+}
+
+#[test]
+fn a_dead_slot_ends_the_wait() {
+    let dead = task(9, "orphaned", "shutdown");
+    let obstacles = json!({"DeadSlots": [{"Service": "web", "LastTask": dead["ID"], "IsCanary": false}]});
+    let extra = [("/obstacles", obstacles), ("009", dead.clone())];
+    let run = daemon_with(&extra, "ready", "active", move |_| vec![dead.clone()]).run("service scale web=1");
+    assert!(run.code == 1 && run.err.ends_with("--force web` starts it again.\nweb.1 on h1: orphaned\n"), "{run:?}");
+}
+
+#[test]
+fn a_global_service_needs_no_task_on_a_node_that_it_has_left() {
+    let service = json!({"ID": id('s'), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
+        "Spec": {"Name": "web", "Mode": {"Global": {}}, "UpdateConfig": {"Monitor": 1}}});
+    let mut left = task(8, "shutdown", "shutdown");
+    left["NodeID"] = id('y').into();
+    let daemon = daemon_with(&[("/web", service)], "ready", "active", move |_| vec![left.clone(), task(9, "running", "running")]);
+    assert_eq!(daemon.run("service update --label-add a=1 web").code, 0);
+}
+
+#[test]
+fn the_same_secret_fails_after_its_rejection() {
+    let object =
+        |letter, spec| json!({"ID": id(letter), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT, "Spec": spec});
+    let service = object('s', json!({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Secrets": [{"SecretID": id('k')}]}}}));
+    let extra = [
+        ("/key", object('k', json!({"Name": "key"}))),
+        ("versions", json!([{"ID": id('k'), "Current": 2, "Services": {"web": [1]}}])),
+        ("/services", json!([service])),
+        ("/obstacles", json!({"RejectedPayloads": [id('k')]})),
+    ];
+    let run = daemon_with(&extra, "ready", "active", |_| Vec::new()).run("secret update key /proc/version");
+    assert!(run.code == 1 && run.err.starts_with("service web keeps an older version") && !run.out.contains("converged"), "{run:?}");
+}

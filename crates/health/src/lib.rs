@@ -29,6 +29,6 @@ pub use reasons::{Reason, explain_cause, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
 pub use rules::{find_problems, nodes::merge_nodes};
 pub use servers::{awaited_conditions, is_stopped_by_client, must_keep_running};
-pub use slots::{Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_key, slot_rank};
+pub use slots::{Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_holders, slot_key, slot_rank};
 pub use tally::{NodeTally, ServiceTally, Tally};
 pub use usage::{Usage, limits, reservations, to_usage};

@@ -77,7 +77,7 @@ pub fn slot_key(task: &Task) -> SlotKey {
 }
 
 /// Returns the desired tasks, and the newest task of each slot whose restart policy allows no successor.
-pub(crate) fn slot_holders<'a>(tasks: &[&'a Arc<Task>]) -> Vec<&'a Arc<Task>> {
+pub fn slot_holders<'a>(tasks: &[&'a Arc<Task>]) -> Vec<&'a Arc<Task>> {
     let is_final = |task: &Task| !task.replaced && task.desired_state == TaskState::Shutdown;
     let mut newest: IdMap<_, _> = tasks.iter().filter(|task| is_final(task)).map(|task| (slot_key(task), *task)).collect();
     for task in tasks {

@@ -318,6 +318,9 @@ declare_endpoints! {
     /// - 200: The canary, or `null` if none waits for its promotion.
     endpoint("GET", "/swarm/services/{id}/canary", "service.canary", Right::Read, Read(services::inspect_canary))
         => inspect_canary() -> 200 Option<CanaryStatus>;
+    /// List what keeps a service from working. Serves each command that waits for a service.
+    endpoint("GET", "/swarm/services/{id}/obstacles", "service.obstacles", Right::Read, Read(services::inspect_obstacles))
+        => inspect_obstacles() -> 200 swarm_types::deploy::ServiceObstacles;
     /// Start the rolling update of a service to its canary. Serves `swarm service promote`. All canary tasks must run.
     /// - `version` (integer): Fails the request if the spec has changed since this version.
     endpoint("POST", "/swarm/services/{id}/promote", "service.promote", Deploy, Write(|c, r| services::promote(c, r).boxed()))

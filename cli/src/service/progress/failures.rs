@@ -20,11 +20,6 @@ pub(super) struct FailureCounter {
 }
 
 impl FailureCounter {
-    /// Whether the task last changed before this command. False until the first poll has ended.
-    pub(super) fn precedes_command(&self, task: &Task) -> bool {
-        self.baseline.is_some_and(|baseline| task.version <= baseline)
-    }
-
     /// Counts the failures among the tasks of the current spec. Returns the reason to stop waiting, if there is one.
     ///
     /// A slot may fail `failures_max` times, or as often as a limited restart policy allows. A running update has its own failure action.
@@ -70,27 +65,6 @@ impl FailureCounter {
     }
 }
 
-/// Returns the last task of a slot that has ended for good, and that the planner will neither update nor remove.
-///
-/// `current` holds the up-to-date tasks. `all` is read after it: a rollback makes old failures up to date, but not their successors.
-pub(super) fn find_dead_slot<'a>(service: &Service, current: &[Task], all: &'a [Task]) -> Option<&'a Task> {
-    let mode = &service.spec.mode;
-    let current: BTreeSet<TaskId> = current.iter().map(|task| task.id).collect();
-    if mode.is_job() || is_updating(service) || all.iter().any(|task| is_desired(task) && !current.contains(&task.id)) {
-        return None;
-    }
-    let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
-    for task in all.iter().filter(|task| task.desired_state != TaskState::Remove) {
-        let entry = newest.entry((task.slot, task.node_id.filter(|_| mode.is_global()))).or_insert(task);
-        *entry = std::cmp::max_by_key(*entry, task, |task| (is_desired(task), task.created_at));
-    }
-    newest.retain(|_, task| current.contains(&task.id));
-    let is_scaled = mode.replicated.as_ref().and_then(|mode| mode.replicas).is_none_or(|replicas| replicas == newest.len() as u64);
-    // A global service returns to a node as soon as that node fits again.
-    let may_return = |task: &Task| mode.is_global() && task.status.state == TaskState::Rejected;
-    newest.into_values().find(|task| is_scaled && !is_desired(task) && has_failed(task) && !may_return(task))
-}
-
 pub(super) fn is_updating(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted))
 }
@@ -104,7 +78,7 @@ pub(super) fn may_exit(service: &Service) -> bool {
         && policy.is_some_and(|it| it.condition != RestartCondition::Any || it.delay >= Some(PERIOD_MIN_NANOS))
 }
 
-fn is_desired(task: &Task) -> bool {
+pub(super) fn is_desired(task: &Task) -> bool {
     task.desired_state < TaskState::Shutdown
 }
 
@@ -120,6 +94,7 @@ pub(super) fn describe_failure(service: &str, task: &Task, hostname: Option<&str
     let code = task.status.container_status.as_ref().map_or(0, |container| container.exit_code);
     let cause = match (task.status.state, task.status.err.as_str()) {
         (TaskState::Complete, _) => "exit 0; a program that ends by itself needs --mode replicated-job".to_owned(),
+        (state, "") if !state.is_terminal() => "its node is down or drained".to_owned(),
         (state, "") => state.to_string(),
         (_, error) => error.replacen(&format!("task: non-zero exit ({code})"), &format!("exit {code}"), 1),
     };

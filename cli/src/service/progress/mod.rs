@@ -2,13 +2,14 @@
 //!
 //! `tracker` turns API responses and the elapsed time into progress messages, and decides when to stop. `screen` renders the messages.
 //! `failures` detects tasks that keep failing. `wait` polls the API for a service, and `moved_slots` for the slots of a drain or a
-//! move. No other part has I/O or a clock.
+//! move. Both end with the dependencies, in `obstacles`. No other part has I/O or a clock.
 
 mod canary;
 mod failures;
 mod job;
 mod message;
 mod moved_slots;
+mod obstacles;
 mod screen;
 mod slots;
 mod tracker;
@@ -16,5 +17,6 @@ mod wait;
 
 pub(crate) use message::ProgressMessage;
 pub(crate) use moved_slots::{Slots, wait_for_slots};
+pub(crate) use obstacles::read_obstacles;
 pub(crate) use screen::Screen;
 pub(crate) use wait::{POLL_INTERVAL, WaitGoal, fetch_failure_report, wait, wait_for, wait_for_all};

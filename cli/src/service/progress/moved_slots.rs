@@ -1,6 +1,11 @@
 //! Waits until the slots that a drain or a move has stopped run again, with their sidecars.
 
-use super::{failures::may_exit, slots::is_healthy, tracker::MONITOR};
+use super::{
+    failures::may_exit,
+    obstacles::{START_TIMEOUT, wait_for_dependencies},
+    slots::is_healthy,
+    tracker::MONITOR,
+};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::query::Filters;
@@ -8,9 +13,6 @@ use crate::wait::poll;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use swarm_types::{Service, Task, TaskId, TaskState, sidecar::primary_name};
-
-/// Covers the recovery of a database and its first health check.
-const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The numbers of slots by the name of their service.
 pub(crate) type Slots = BTreeMap<String, BTreeSet<u64>>;
@@ -22,7 +24,8 @@ pub(crate) async fn wait_for_slots(slots: &Slots, placement_timeout: Duration, c
         return Ok(());
     }
     let mut wait = SlotWait { placed_by: Instant::now() + placement_timeout, awaited: BTreeSet::new(), running_since: BTreeMap::new() };
-    poll(START_TIMEOUT, async || wait.check_services(slots, cli).await).await?
+    poll(START_TIMEOUT, async || wait.check_services(slots, cli).await).await??;
+    wait_for_dependencies(&Vec::from_iter(slots.keys().map(String::as_str)), cli).await
 }
 
 struct SlotWait {
@@ -80,7 +83,9 @@ impl SlotWait {
                 if is_stable { SlotState::Works } else { SlotState::Starting("has not run for its monitor period".to_owned()) }
             }
             (None, _) if has_completed => SlotState::Works,
-            (None, TaskState::Shutdown) if is_late => SlotState::Failed("its restart policy allows no replacement".to_owned()),
+            (None, _) if is_late && newest.desired_state == TaskState::Shutdown => {
+                SlotState::Failed("its restart policy allows no replacement".to_owned())
+            }
             (None, state) => SlotState::Starting(format!("has the state {state}")),
         }
     }

@@ -82,7 +82,9 @@ impl Tracker {
                 }
             }
         }
-        if self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor()) {
+        // The up-to-date tasks of a global service do not tell how many nodes the update has yet to reach.
+        let has_all_tasks = !(service.spec.mode.is_global() && is_updating(service));
+        if has_all_tasks && self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor()) {
             return self.report_convergence(name, out);
         }
         PollOutcome::Pending
@@ -234,7 +236,7 @@ impl Tracker {
 }
 
 /// Whether an update has completed with tasks that have run and exited with 0.
-fn has_exited_as_intended(service: &Service, tasks: &[Task]) -> bool {
+pub(super) fn has_exited_as_intended(service: &Service, tasks: &[Task]) -> bool {
     let has_state = |state| tasks.iter().any(|task| task.status.state == state);
     service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Completed)
         && may_exit(service)
@@ -246,7 +248,7 @@ fn has_exited_as_intended(service: &Service, tasks: &[Task]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::progress::{Screen, failures::find_dead_slot};
+    use crate::service::progress::Screen;
     use serde_json::{Value, json};
 
     const NODES: [char; 3] = ['x', 'y', 'z'];
@@ -391,19 +393,8 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_slot_ends_the_wait_unless_the_planner_will_change_it() {
-        for (replicas, text, up_to_date, is_dead) in [
-            (1, "1 x failed", 1, true),
-            (2, "1 x failed\n2 x running", 2, true),
-            (1, "1 x failed", 0, false),
-            (1, "1 x failed\n1 x failed", 1, false),
-            (1, "1 x failed\n1 x starting", 2, false),
-            (1, "1 x failed\n2 x running", 2, false),
-        ] {
-            let all = tasks(text);
-            let dead = find_dead_slot(&service(&replicated(replicas), &json!(null)), &all[..up_to_date], &all);
-            assert_eq!(dead.is_some(), is_dead, "{text}");
-        }
+    fn a_global_update_is_not_over_while_it_rests_between_two_nodes() {
+        assert!(run(&json!({"Global": {}}), &[("0 x running", json!({"State": "updating"}))]).ends_with("never\n"));
     }
 
     #[test]

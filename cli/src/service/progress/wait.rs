@@ -1,11 +1,12 @@
 //! Polls the API until a service has converged.
 
 use super::canary::observe_canary;
-use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, find_dead_slot};
+use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, is_desired, is_updating};
 use super::message::ProgressMessage;
+use super::obstacles::{read_obstacles, wait_for_dependencies};
 use super::screen::Screen;
 use super::slots::is_running;
-use super::tracker::{PollOutcome, Tracker};
+use super::tracker::{PollOutcome, Tracker, has_exited_as_intended};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_raw};
@@ -18,7 +19,10 @@ use crate::wait::outlast_outage;
 use crate::wording::{reword_update_message, task_in_update_message};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-use swarm_types::{Node, NodeState, Service, Task, TaskId, UpdateState, deploy::CanaryStatus};
+use swarm_types::{
+    Node, NodeState, Service, Task, TaskId, UpdateState,
+    deploy::{CanaryStatus, ServiceObstacles},
+};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -45,7 +49,8 @@ enum WaitOutcome {
     Interrupted,
 }
 
-/// Waits until the service has converged, unless `flags` detach. Fails if the update is paused or tasks keep failing.
+/// Waits until the service has converged, unless `flags` detach. Fails if the update is paused, tasks keep failing, or a
+/// dependency does not work.
 ///
 /// SIGINT stops the wait, but the update continues in the cluster.
 pub(crate) async fn wait(name: &str, flags: WaitFlags, cli: &Cli) -> CliResult {
@@ -58,7 +63,11 @@ pub(crate) async fn wait_for(goal: WaitGoal, name: &str, flags: WaitFlags, cli: 
     }
     let quiet = flags.quiet.unwrap_or_default();
     let wait = ServiceWait { goal, ..ServiceWait::new(name, Instant::now(), FAILURES_MAX, cli) };
-    wait.run(quiet, &mut signal(SignalKind::interrupt())?).await.map(drop)
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    match wait.run(quiet, &mut interrupt).await? {
+        WaitOutcome::Converged => confirm_dependencies(&[name], &mut interrupt, cli).await,
+        WaitOutcome::Interrupted => Ok(()),
+    }
 }
 
 /// Like [`wait_for`] for each service in turn, and collects the errors. SIGINT stops the wait for all services.
@@ -66,17 +75,26 @@ pub(crate) async fn wait_for_all(goal: WaitGoal, names: &[impl AsRef<str>], quie
     // The services share one listener, so that a signal between two services is not lost.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut failures = Vec::new();
+    let mut converged = Vec::new();
     let start = Instant::now();
     let failures_max = if names.len() > 1 { GROUP_FAILURES_MAX } else { FAILURES_MAX };
     for name in names.iter().map(AsRef::as_ref) {
         let wait = ServiceWait { goal, ..ServiceWait::new(name, start, failures_max, cli) };
         match wait.run(quiet, &mut interrupt).await {
-            Ok(WaitOutcome::Converged) => {}
-            Ok(WaitOutcome::Interrupted) => break,
+            Ok(WaitOutcome::Converged) => converged.push(name),
+            Ok(WaitOutcome::Interrupted) => return CliError::join(failures),
             Err(failure) => failures.push(failure.context(name)),
         }
     }
+    failures.extend(confirm_dependencies(&converged, &mut interrupt, cli).await.err());
     CliError::join(failures)
+}
+
+async fn confirm_dependencies(names: &[&str], interrupt: &mut Signal, cli: &Cli) -> CliResult {
+    tokio::select! {
+        result = wait_for_dependencies(names, cli) => result,
+        _ = interrupt.recv() => Ok(()),
+    }
 }
 
 struct ServiceWait<'a> {
@@ -180,6 +198,7 @@ impl<'a> ServiceWait<'a> {
         messages: &mut Vec<ProgressMessage>,
     ) -> CliResult<PollOutcome> {
         let awaits_canary = self.goal == WaitGoal::Verdict;
+        let obstacles = read_obstacles(service.id.as_str(), self.cli).await?;
         let mut filters = Filters::default();
         filters.add("service", service.id.as_str());
         let mut tasks: Vec<Task> = self.cli.api.get(&filters.url("/tasks", &[])).await?;
@@ -195,7 +214,10 @@ impl<'a> ServiceWait<'a> {
             Some(reason) => {
                 PollOutcome::Failed(CliError::new(format!("service {} did not converge during its canary: {reason}", self.name)))
             }
-            None => observe_canary(self.name, canary, awaits_canary, &tasks, are_verified, messages),
+            None => {
+                let failure = self.report_dead_slot(obstacles, awaits_canary).await?;
+                failure.unwrap_or_else(|| observe_canary(self.name, canary, awaits_canary, &tasks, are_verified, messages))
+            }
         })
     }
 
@@ -204,30 +226,38 @@ impl<'a> ServiceWait<'a> {
         let now = self.start.elapsed();
         let mut filters = Filters::default();
         filters.add("service", service.id.as_str());
-        let path_of_all = filters.url("/tasks", &[]);
         filters.add("_up-to-date", "true");
         let path = filters.url("/tasks", &[]);
+        let obstacles = if is_updating(service) { None } else { read_obstacles(service.id.as_str(), self.cli).await? };
         let (tasks, nodes) = futures_util::future::try_join(api.get::<Vec<Task>>(&path), api.get::<Vec<Node>>("/nodes")).await?;
         let active: BTreeSet<String> =
             nodes.into_iter().filter(|node| node.status.state != NodeState::Down).map(|node| node.id.to_string()).collect();
-        let outcome = self.tracker.observe_tasks(self.name, service, &tasks, &active, now, messages);
+        let has_exited = has_exited_as_intended(service, &tasks);
+        // A node that a global service has left keeps its last task. The manager tells it from a dead slot.
+        let skips_stopped = service.spec.mode.global.is_some() && obstacles.is_some() && !has_exited;
+        let desired = skips_stopped.then(|| Vec::from_iter(tasks.iter().filter(|task| is_desired(task)).cloned()));
+        let outcome = self.tracker.observe_tasks(self.name, service, desired.as_ref().unwrap_or(&tasks), &active, now, messages);
         if let Some(task) = tasks.iter().find(|task| now >= RELOAD_TIMEOUT && task.status.has_failed_reload()) {
             return Ok(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {}", service.spec.name, task.status.err))));
         }
-        if outcome == PollOutcome::Pending && find_dead_slot(service, &tasks, &tasks).is_some() {
-            let all: Vec<Task> = api.get(&path_of_all).await?;
-            if let Some(task) = find_dead_slot(service, &tasks, &all).filter(|task| self.failures.precedes_command(task)) {
-                self.failures.latest = Some(task.clone());
-                let name = &service.spec.name;
-                let advice = format!("`swarm service update --force {name}` starts it again.");
-                return Ok(PollOutcome::Failed(CliError::new(format!("service {name} did not converge: {NOT_RESTARTED}. {advice}"))));
-            }
-        }
-        let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else { return Ok(outcome) };
+        let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else {
+            return Ok(self.report_dead_slot(obstacles.filter(|_| !has_exited), false).await?.unwrap_or(outcome));
+        };
         if self.failures.latest.is_none() {
             NO_HISTORY.clone_into(&mut self.failure_report);
         }
         Ok(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {reason}", service.spec.name))))
+    }
+
+    async fn report_dead_slot(&mut self, obstacles: Option<ServiceObstacles>, is_canary: bool) -> CliResult<Option<PollOutcome>> {
+        let Some(slot) = obstacles.unwrap_or_default().dead_slots.into_iter().find(|slot| slot.is_canary == is_canary) else {
+            return Ok(None);
+        };
+        let Some(task) = self.cli.api.find::<Task>(&format!("/tasks/{}", slot.last_task)).await? else { return Ok(None) };
+        self.failure_report = fetch_failure_report(&slot.service, &task, self.cli).await;
+        self.failures.latest = None;
+        let advice = format!("`swarm service update --force {}` starts it again.", slot.service);
+        Ok(Some(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {NOT_RESTARTED}. {advice}", self.name)))))
     }
 }
 

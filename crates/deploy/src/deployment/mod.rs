@@ -5,6 +5,7 @@ mod baseline;
 mod jobs;
 mod judgement;
 mod observation;
+mod obstacles;
 mod progress;
 mod start;
 mod steps;
@@ -13,6 +14,7 @@ mod verdict;
 mod waiting;
 
 pub use observation::needs_retry;
+pub use obstacles::find_obstacles;
 pub use progress::stack_deployment;
 pub use start::{DeploymentOptions, start_deployment};
 pub use steps::{StackWriter, advance_deployment};

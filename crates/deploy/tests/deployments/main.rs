@@ -3,6 +3,7 @@
 mod canary;
 mod elections;
 mod history;
+mod obstacles;
 mod order;
 mod rollbacks;
 mod verdicts;

@@ -311,6 +311,10 @@ impl World {
         View { state: self.state.clone(), principal: Principal::local() }
     }
 
+    pub(crate) fn obstacles(&self, name: &str) -> ServiceObstacles {
+        find_obstacles(&self.view(), self.state.service_named(name).expect("the service exists"), self.time.now)
+    }
+
     pub(crate) fn deployment(&self) -> Deployment {
         stack_deployment(&self.view(), "shop", None).expect("a deployment")
     }

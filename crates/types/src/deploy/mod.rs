@@ -2,6 +2,7 @@
 
 mod build;
 mod diff;
+mod obstacles;
 mod plan;
 mod request;
 mod status;
@@ -9,6 +10,7 @@ mod status;
 pub use crate::objects::metadata::PayloadVersions;
 pub use build::*;
 pub use diff::*;
+pub use obstacles::*;
 pub use plan::*;
 pub use request::*;
 pub use status::*;

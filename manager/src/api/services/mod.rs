@@ -119,6 +119,11 @@ pub(crate) fn inspect_canary(context: &Context, request: &ApiRequest, view: &Vie
     json(StatusCode::OK, &canary_status(&view.state, service, crate::now(), traffic.as_deref()))
 }
 
+pub(crate) fn inspect_obstacles(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &swarm_deploy::find_obstacles(view, resolve::service(view, &request.target)?, crate::now()))
+}
+
 pub(crate) async fn promote(context: &Context, request: &ApiRequest) -> ApiResult {
     let version = (!request.query.get("version").is_empty()).then(|| request.query.version("service")).transpose()?;
     let plan_write = |view: &View| {

@@ -1,0 +1,33 @@
+//! Defines what keeps a command on one service from succeeding, beyond what the list of its tasks shows.
+
+use crate::TaskId;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServiceObstacles {
+    /// For a sidecar, this includes the slots of its primary.
+    pub dead_slots: Vec<DeadSlot>,
+    /// The direct and indirect dependencies without a working task.
+    pub dependencies: Vec<UnmetDependency>,
+    /// The ids of the secrets and configs whose current version a rollback has rejected.
+    pub rejected_payloads: Vec<String>,
+}
+
+/// A slot that gets no further task until its service changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct DeadSlot {
+    pub service: String,
+    pub last_task: TaskId,
+    pub is_canary: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct UnmetDependency {
+    /// Names both services, and gives advice.
+    pub message: String,
+    /// Whether the dependency may still start without an operator.
+    pub is_starting: bool,
+}
