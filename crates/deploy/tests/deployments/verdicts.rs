@@ -160,7 +160,7 @@ fn a_reload_is_monitored() {
 
 #[test]
 fn a_migration_outlasts_a_short_absence_of_its_node() {
-    for mode in ["job once", "job once global-job"] {
+    for mode in ["job", "job once", "job once global-job"] {
         let mut away = World::new();
         away.start(&format!("migrate=slow {mode}; web=1 completed:migrate"), Service);
         away.run_until(|world| !world.running("migrate").is_empty());

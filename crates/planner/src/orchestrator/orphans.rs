@@ -43,8 +43,12 @@ pub(crate) fn orphan_decision(node: Option<&Node>, now: Timestamp) -> OrphanDeci
     }
 }
 
-/// Whether a job's task waits for the return of its node, which is down. The caller knows that no other task would take its work.
-pub(crate) fn awaits_node(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) -> bool {
+/// Whether a job's task waits for the return of its node, which is down. A task that has started may complete meanwhile, and its
+/// successor would do the work twice.
+pub(crate) fn awaits_node(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, is_replaceable: bool) -> bool {
+    if is_replaceable && task.status.state < TaskState::Starting {
+        return false;
+    }
     let is_away = |node: &Node| node.api.status.state == NodeState::Down && node.api.spec.availability != Availability::Drain;
     let Some(node) = pass.planning.node(task.node_id).filter(|node| pass.is_job && is_on_node(task) && is_away(node)) else { return false };
     let until = node.state_since.after(NODE_RETURN_TIMEOUT);

@@ -125,7 +125,7 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     let retries_max = if rules.max_attempts == 0 { RETRIES } else { rules.max_attempts };
     let attempts = pass.tasks(key).iter().filter(|other| other.job_iteration == task.job_iteration).count() as u64;
     let retries = rules.condition != RestartCondition::None && attempts <= retries_max && !is_excluded;
-    if !retries && orphans::awaits_node(pass, key, task) {
+    if orphans::awaits_node(pass, key, task, retries) {
         return;
     }
     pass.stop(key, task.id, retries);

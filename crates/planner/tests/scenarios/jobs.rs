@@ -103,6 +103,8 @@ fn a_task_leaves_a_node_that_is_drained_or_down() {
     world.settle();
     world.down("n2");
     world.activate("n1");
+    assert_eq!(world.step(), "", "the task may complete on its node");
+    world.advance(120);
     assert_eq!(world.step(), "stop job.1 on n2\ncreate job.1 on n1\n");
 }
 

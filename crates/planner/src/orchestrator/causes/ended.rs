@@ -22,8 +22,11 @@ pub(crate) fn reconcile_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, task:
     if !is_desired(task) {
         return pass.finish_stopping(key, task);
     }
-    if pass.is_job && (pass.is_global || pass.service().is_cancelled() || !should_restart(pass, task)) && awaits_node(pass, key, task) {
-        return;
+    if pass.is_job {
+        let is_replaceable = !pass.is_global && !pass.service().is_cancelled() && should_restart(pass, task);
+        if awaits_node(pass, key, task, is_replaceable) {
+            return;
+        }
     }
     if eligibility == NodeEligibility::Unavailable {
         let frees_slot = should_restart(pass, task);
