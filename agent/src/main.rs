@@ -23,7 +23,7 @@ fn main() -> ExitCode {
         return outcome(run_standby(std::env::args().skip(2)));
     }
     if std::env::args_os().nth(1).is_some_and(|word| word == JOB_STANDBY_SUBCOMMAND) {
-        return outcome(run_job_standby(std::env::args().skip(2)));
+        return outcome(run_job_standby(&std::env::args().nth(2).unwrap_or_default()));
     }
     if let [_, word, state_dir, socket] = &std::env::args_os().collect::<Vec<_>>()[..]
         && word == START_STANDBY_SUBCOMMAND

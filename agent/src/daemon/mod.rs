@@ -195,7 +195,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         // Tasks would fail without these loops. The next agent adopts the networks unchanged.
         _ = &mut network_loops => Err(DaemonError::NetworkLoopExit),
     };
-    start_standbys(&config, &networks).await;
+    networks.hand_over_dns().await;
     stop.cancel();
     loops.close();
     if timeout(STOP_TIMEOUT, loops.wait()).await.is_err() {
@@ -204,15 +204,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     result
 }
 
-/// Starts the processes that act for the agent until it returns.
-async fn start_standbys(config: &Config, networks: &Networks) {
-    networks.hand_over_dns().await;
-    if let Err(error) = job_standby::spawn(&config.state_dir, &config.docker_host.to_string(), &networks.unfinished_jobs()) {
-        tracing::warn!(%error, "a job that completes now runs again if dockerd restarts before the agent");
-    }
-}
-
-/// Connects the executor with the networks. The returned future runs the network loops.
+/// Connects the executor with the networks. The returned future runs the network loops, and supervises the standby for jobs.
 fn prepare_containers(
     config: &Config,
     paths: &Paths,
@@ -225,10 +217,11 @@ fn prepare_containers(
     let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
         .map_err(|error| engine_error(chain(&error)))?;
     let executor = executor.with_task_sockets(paths.task_sockets.clone()).with_log_archive(log_archive);
+    let journal = job_standby::JobJournal::new(&config.state_dir);
     let executor = Arc::new(
         executor
             .with_images(images, paths.confirmed_images.clone())
-            .with_completed_jobs(job_standby::dismiss(&config.state_dir))
+            .with_job_journal(journal.clone())
             .with_files(paths.files.clone())
             .with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
     );
@@ -239,7 +232,8 @@ fn prepare_containers(
     let driver_socket = inherited.take(network_loops.driver_socket());
     inherited.remove_unused();
     let network_loops = network_loops.run(driver_socket, Arc::<DockerExecutor>::clone(&executor));
-    Ok((executor, networks, network_loops))
+    let standby = job_standby::supervise(journal, docker_host);
+    Ok((executor, networks, futures_util::future::select(Box::pin(network_loops), Box::pin(standby)).map(drop)))
 }
 
 /// Creates the directory and restricts it to its owner. Rejects a shared directory, because restricting `/tmp` would break the host.

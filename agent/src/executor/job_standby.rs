@@ -1,79 +1,139 @@
-//! A process that records which jobs complete while the agent is stopped.
+//! A process that records which jobs complete while the agent is stopped or has crashed.
 //!
-//! After its own restart, the engine cannot tell such a job from one that it has stopped, and the job would run again. The standby appends
-//! the ids of their containers to a journal. It exits after the last job, with the engine, or when the next agent replaces the journal.
+//! After its own restart, the engine cannot tell such a job from one that it has stopped, and the job would run again. The standby runs
+//! while the node has a job, and sleeps until the agent's end closes its standard input. It then appends the ids of the completed
+//! containers to a journal. It exits after the last job, without the engine, or when the next agent replaces the journal.
 
-use super::{Container, DockerExecutor, Executor as _, ExitStatus, Phase};
+use super::{Container, ContainerId, DockerExecutor, Executor as _, ExecutorError, ExitStatus, Phase, process_exit::watch_process};
+use crate::blocking::run_blocking;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{
-    collections::BTreeSet,
     fs::{self, File},
     io::{self, Write as _},
-    os::{
-        fd::AsFd as _,
-        unix::{fs::MetadataExt as _, process::CommandExt as _},
-    },
-    path::Path,
-    process::{Command, Stdio},
+    os::{fd::AsFd as _, unix::fs::MetadataExt as _},
+    path::{Path, PathBuf},
+    process::Stdio,
     time::Duration,
 };
 use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
 use swarm_types::TaskId;
+use tokio::{
+    io::AsyncWriteExt as _,
+    process::Command,
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 /// The subcommand that calls [`run_job_standby`].
 pub const JOB_STANDBY_SUBCOMMAND: &str = "job-standby";
-const JOURNAL: &str = "completed-jobs";
 /// An agent keeps this many entries, because it may stop again before it reaches the engine.
 const ENTRIES_MAX: usize = 1000;
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// In this time the engine finishes a start that the agent has requested, or answers again.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Does nothing without `tasks`.
-pub(crate) fn spawn(state_dir: &Path, docker_host: &str, tasks: &[TaskId]) -> io::Result<()> {
-    if tasks.is_empty() {
-        return Ok(());
+#[derive(Clone)]
+pub(crate) struct JobJournal {
+    path: PathBuf,
+    open_jobs_tx: watch::Sender<Vec<TaskId>>,
+}
+
+impl JobJournal {
+    pub(crate) fn new(state_dir: &Path) -> Self {
+        Self { path: state_dir.join("completed-jobs"), open_jobs_tx: watch::Sender::default() }
     }
-    let journal = File::options().create(true).append(true).open(state_dir.join(JOURNAL))?;
+
+    pub(crate) fn set_open_jobs(&self, tasks: Vec<TaskId>) {
+        self.open_jobs_tx.send_if_modified(|open| std::mem::replace(open, tasks) != *open);
+    }
+
+    pub(crate) async fn has_completed(&self, id: &ContainerId) -> Result<bool, ExecutorError> {
+        let bytes = ignore_not_found(tokio::fs::read(&self.path).await).map_err(|error| ExecutorError::Transient {
+            what: format!("could not read {}", self.path.display()),
+            source: Some(error.into()),
+        })?;
+        Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).contains(id.as_str()))
+    }
+
+    /// Replaces the file, which ends an earlier standby. Blocks.
+    fn take_over(&self) -> io::Result<File> {
+        let bytes = ignore_not_found(fs::read(&self.path))?.unwrap_or_default();
+        let entries = Vec::from_iter(bytes.split_inclusive(|byte| *byte == b'\n'));
+        replace_file(&self.path, &entries[entries.len().saturating_sub(ENTRIES_MAX)..].concat(), FileMode::Private, Durability::Synced)?;
+        File::options().append(true).open(&self.path)
+    }
+}
+
+/// Keeps a standby ready while a job is open. Never returns. Dropping the future wakes the standby.
+pub(crate) async fn supervise(journal: JobJournal, docker_host: String) {
+    let mut jobs_rx = journal.open_jobs_tx.subscribe();
+    while jobs_rx.wait_for(|tasks| !tasks.is_empty()).await.is_ok() {
+        if let Err(error) = feed_standby(journal.clone(), &docker_host, &mut jobs_rx).await {
+            tracing::warn!(%error, "the standby for jobs has failed, and starts again");
+            sleep(RESTART_DELAY).await;
+        }
+    }
+}
+
+/// Starts a standby, and sends it each list of tasks as one line. Ends it when the list is empty.
+async fn feed_standby(journal: JobJournal, docker_host: &str, jobs_rx: &mut watch::Receiver<Vec<TaskId>>) -> io::Result<()> {
+    let file = run_blocking(move || journal.take_over()).await?;
     // An upgrade may have replaced the program's file.
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("swarm-agent").args([JOB_STANDBY_SUBCOMMAND, docker_host]).args(tasks.iter().map(TaskId::as_str));
-    command.stdin(Stdio::null()).stdout(journal).stderr(Stdio::null()).process_group(0).spawn().map(drop)
-}
-
-/// Ends the standby of the previous agent, and returns the containers that have completed.
-pub(crate) fn dismiss(state_dir: &Path) -> BTreeSet<String> {
-    let path = state_dir.join(JOURNAL);
-    let mut containers = BTreeSet::new();
-    let replaced = fs::read_to_string(&path).and_then(|text| {
-        containers.extend(text.lines().map(str::to_owned));
-        let newest: String = text.split_inclusive('\n').skip(text.lines().count().saturating_sub(ENTRIES_MAX)).collect();
-        replace_file(&path, newest.as_bytes(), FileMode::Private, Durability::Synced)
-    });
-    if let Err(error) = ignore_not_found(replaced) {
-        tracing::warn!(%error, path = %path.display(), "could not take over the journal of completed jobs");
+    command.arg0("swarm-agent").args([JOB_STANDBY_SUBCOMMAND, docker_host]).process_group(0);
+    let mut standby = command.stdin(Stdio::piped()).stdout(file).stderr(Stdio::null()).spawn()?;
+    let mut input = standby.stdin.take().expect("the input is a pipe");
+    loop {
+        let line = Vec::from_iter(jobs_rx.borrow_and_update().iter().map(TaskId::as_str)).join(" ");
+        if line.is_empty() {
+            return standby.kill().await;
+        }
+        input.write_all((line + "\n").as_bytes()).await?;
+        tokio::select! {
+            Ok(()) = jobs_rx.changed() => {}
+            status = standby.wait() => return Err(io::Error::other(status?.to_string())),
+        }
     }
-    containers
 }
 
-/// Runs the standby. `args` are the address of the engine and the ids of the tasks. Standard output is the journal.
-pub fn run_job_standby(mut args: impl Iterator<Item = String>) -> io::Result<()> {
-    let docker_host = args.next().unwrap_or_default();
-    let mut running: Vec<_> = args.map(|id| TaskId::parse(&id).map_err(io::Error::other)).collect::<Result<_, _>>()?;
+/// Runs the standby for the tasks in the last line of standard input. Standard output is the journal.
+pub fn run_job_standby(docker_host: &str) -> io::Result<()> {
+    let line = io::stdin().lines().try_fold(String::new(), |_, line| line)?;
+    // A crash may have cut off the last id.
+    let tasks = line.split(' ').map_while(|id| TaskId::parse(id).ok());
     let mut journal = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         // The standby creates no container, so it needs no driver and no directory.
-        let executor = DockerExecutor::connect(&docker_host, "", Path::new("")).map_err(io::Error::other)?;
-        while !running.is_empty() && journal.metadata()?.nlink() > 0 {
-            for task in std::mem::take(&mut running) {
-                match executor.find(task).await.map_err(io::Error::other)? {
-                    Some(Container { phase: Phase::Running(_), .. }) => running.push(task),
-                    Some(Container { id, phase: Phase::Exited(ExitStatus { exit_code: 0, stopped_by: None, .. }) }) => {
-                        writeln!(journal, "{}", id.as_str())?;
-                        journal.sync_data()?;
-                    }
-                    _ => {}
-                }
+        let executor = DockerExecutor::connect(docker_host, "", Path::new("")).map_err(io::Error::other)?;
+        let mut ends = FuturesUnordered::from_iter(tasks.map(|task| observe_completion(&executor, task)));
+        while !ends.is_empty() && journal.metadata()?.nlink() > 0 {
+            if let Ok(Some(Some(id))) = tokio::time::timeout(CHECK_INTERVAL, ends.next()).await {
+                writeln!(journal, "{}", id.as_str())?;
+                journal.sync_data()?;
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
         }
         Ok(())
     })
+}
+
+/// Returns the task's container once its program has succeeded by itself.
+async fn observe_completion(executor: &DockerExecutor, task: TaskId) -> Option<ContainerId> {
+    let mut deadline = Instant::now() + ENGINE_TIMEOUT;
+    while Instant::now() < deadline {
+        match executor.find(task).await.transpose()? {
+            Ok(Container { id, phase: Phase::Exited(exit) }) => {
+                return matches!(exit, ExitStatus { exit_code: 0, stopped_by: None, .. }).then_some(id);
+            }
+            Ok(Container { id, phase: Phase::Running(running) }) => {
+                if let Ok(exit) = watch_process(id.as_str(), running.pid) {
+                    exit.await;
+                }
+                deadline = Instant::now() + ENGINE_TIMEOUT;
+            }
+            Ok(Container { phase: Phase::Created, .. }) | Err(_) => {}
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+    None
 }

@@ -55,6 +55,9 @@ pub trait Executor: Send + Sync + 'static {
         None
     }
 
+    /// Replaces the list of the jobs whose completion must be recorded if the agent ends.
+    fn watch_jobs(&self, _tasks: Vec<TaskId>) {}
+
     /// Fails with [`ExecutorError::DriverUnreachable`] if the engine cannot call the agent's network driver, which takes it 15 s to find
     /// out. Unless `force` is set, a success stays valid until an operation contradicts it.
     fn check_network_driver(&self, _force: bool) -> ExecutorFuture<'_, ()> {

@@ -315,13 +315,6 @@ impl Networks {
         AvoidedPeers::new(&self.view(), &self.peers_rx.borrow().avoided)
     }
 
-    /// Returns the tasks of jobs that have not ended according to the last assignment.
-    pub(crate) fn unfinished_jobs(&self) -> Vec<swarm_types::TaskId> {
-        let config = self.config.borrow();
-        let tasks = config.member().into_iter().flat_map(|member| member.tasks.values());
-        tasks.filter(|task| task.is_job && !task.recorded_state.is_terminal()).map(|task| task.id).collect()
-    }
-
     /// Starts a process that resolves names until the next agent does. The loops must still run.
     pub(crate) async fn hand_over_dns(&self) {
         let networks = self.clone();

@@ -161,6 +161,7 @@ impl Reconciler {
         };
         reconciler.publish_networks(true);
         reconciler.resume(stored.records);
+        reconciler.publish_open_jobs();
         Ok((reconciler, generation_rx, changed_rx))
     }
 
@@ -254,6 +255,14 @@ impl Reconciler {
             }
             Request::Shutdown(_) => unreachable!("the run loop handles a shutdown"),
         }
+        self.publish_open_jobs();
+    }
+
+    /// A job is open until a manager has its result. No assignment follows its completion.
+    fn publish_open_jobs(&self) {
+        let is_open = |entry: &TaskEntry| !entry.record.status.state.is_terminal() || entry.reporting != Reporting::Acknowledged;
+        let jobs = self.view.tasks.values().filter(|task| task.is_job && !task.recorded_state.is_terminal());
+        self.context.executor.watch_jobs(jobs.map(|task| task.id).filter(|id| self.tasks.get(id).is_some_and(is_open)).collect());
     }
 
     /// Starts the actors of the tasks that the previous agent process stored.

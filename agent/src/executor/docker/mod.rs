@@ -29,6 +29,7 @@ pub(crate) use mounts::files::TaskFiles;
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer, LocalData,
     LogChunks, TaskFile,
+    job_standby::JobJournal,
     throttle::{LoadProbe, Throttle},
 };
 use crate::{
@@ -104,8 +105,7 @@ pub struct DockerExecutor {
     resolver_dir: PathBuf,
     network_lock: tokio::sync::Mutex<()>,
     live_restore: stop_origin::LiveRestore,
-    /// The containers whose program has ended by itself while the agent was stopped.
-    completed_jobs: BTreeSet<String>,
+    job_journal: Option<JobJournal>,
     disk_state: describe::DiskState,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
     network_prefix: OnceLock<Prefix>,
@@ -139,7 +139,7 @@ impl DockerExecutor {
             resolver_dir: resolver_dir.to_owned(),
             network_lock: tokio::sync::Mutex::default(),
             live_restore: stop_origin::LiveRestore::default(),
-            completed_jobs: BTreeSet::new(),
+            job_journal: None,
             disk_state: describe::DiskState::default(),
             network_status_rx: OnceLock::new(),
             network_prefix: OnceLock::new(),
@@ -178,8 +178,8 @@ impl DockerExecutor {
         Self { log_archive: Some(archive), ..self }
     }
 
-    pub(crate) fn with_completed_jobs(self, completed_jobs: BTreeSet<String>) -> Self {
-        Self { completed_jobs, ..self }
+    pub(crate) fn with_job_journal(self, journal: JobJournal) -> Self {
+        Self { job_journal: Some(journal), ..self }
     }
 
     /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
@@ -501,6 +501,12 @@ impl Executor for DockerExecutor {
         })
     }
 
+    fn watch_jobs(&self, tasks: Vec<TaskId>) {
+        if let Some(journal) = &self.job_journal {
+            journal.set_open_jobs(tasks);
+        }
+    }
+
     fn inspect<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Option<Container>> {
         Box::pin(async move {
             let engine = self.client.engine().await?;
@@ -509,10 +515,13 @@ impl Executor for DockerExecutor {
             networks::node_local::ensure_mesh_replies(&inspected).await;
             let Some(mut container) = self.api_sockets.container_with_health(&inspected) else { return Ok(None) };
             mounts::service_account::restore_socket(self, &inspected, &mut container).await?;
-            if let super::Phase::Exited(exit) = &mut container.phase
-                && !self.completed_jobs.contains(id.as_str())
-            {
+            if let super::Phase::Exited(exit) = &mut container.phase {
                 exit.stopped_by = stop_origin::observe_stop_origin(&self.client, &engine, &self.live_restore, &inspected).await?;
+                if let Some(journal) = self.job_journal.as_ref().filter(|_| exit.stopped_by.is_some())
+                    && journal.has_completed(id).await?
+                {
+                    exit.stopped_by = None;
+                }
             }
             self.check_files(&inspected, container).map(Some)
         })

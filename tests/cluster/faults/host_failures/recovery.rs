@@ -91,12 +91,13 @@ pub(crate) fn firewall_is_flushed(cluster: &Cluster) -> Result<()> {
 pub(crate) fn job_completes_unobserved(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     let program = format!("--entrypoint sh {WEB_1} -c 'until test -e /www/done; do sleep 0.1; done'");
-    create(cluster, &format!("--name once --mode replicated-job --restart-condition none {ON_WORKER} {program}"))?;
+    create(cluster, &format!("--name once --mode replicated-job {ON_WORKER} {program}"))?;
     let wait_for_task = |state: &str| {
         cluster.until(state, TIMEOUT, || cluster.tasks("once")?.pop().filter(|task| task["Status"]["State"] == state).context("not yet"))
     };
     let task = wait_for_task("running")?;
-    cluster.agent(2).stop()?;
+    cluster.until("the standby", TIMEOUT, || host.exec("pgrep", &["--full", "job-standby"])?.ok())?;
+    cluster.agent(2).kill()?;
     let restart_engine_after_job = || {
         host.sh(&format!("touch /proc/{}/root/www/done", task["Status"]["ContainerStatus"]["PID"]))?.ok()?;
         cluster.until("the exit of the job and of its standby", TIMEOUT, || {
@@ -110,7 +111,7 @@ pub(crate) fn job_completes_unobserved(cluster: &Cluster) -> Result<()> {
     cluster.agent(2).start_again()?;
     restarted?;
     cluster.wait_ready(1, 1)?;
-    wait_for_task("complete")?;
+    ensure!(wait_for_task("complete")?["ID"] == task["ID"], "the job ran again");
     remove(cluster, &["once"])
 }
 
