@@ -40,3 +40,9 @@ impl ExecutorError {
         }
     }
 }
+
+/// Takes the engine's refusal of a network with the scope `local`. A plugin of global scope needs the allocator of Docker's managers.
+pub(crate) fn explain_global_plugin(driver: &str, refusal: &str) -> Option<String> {
+    let text = format!("the network plugin {driver} has the scope global, which is not supported; use the driver overlay");
+    refusal.contains("cannot downgrade network scope").then_some(text)
+}

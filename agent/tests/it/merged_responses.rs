@@ -184,3 +184,24 @@ async fn events_of_the_cluster_come_whenever_there_is_a_manager_and_come_once() 
     with_timeout("the end of the stream", raw.read_all()).await;
     assert_eq!(call(&fixture.socket, "GET", "/_ping", "").await.0.status, 200);
 }
+
+#[tokio::test]
+async fn no_network_has_an_unknown_scope() {
+    let fixture = Fixture::new().await;
+    engine(&fixture);
+    for (scope, status) in [("", 200), ("local", 200), ("global", 404), ("nope", 404)] {
+        assert_eq!(fixture.get(&format!("/networks/own?scope={scope}")).await.0, status, "{scope}");
+    }
+}
+
+#[tokio::test]
+async fn a_network_plugin_of_global_scope_is_refused_by_name() {
+    let fixture = Fixture::new().await;
+    let refusal = json!({"message": "cannot downgrade network scope for weave networks"});
+    serve_table(&fixture, "docker.sock", vec![("POST /networks/create", 403, refusal)]);
+    promote(&fixture);
+    for scope in ["", "swarm"] {
+        let (_, body) = fixture.post("/networks/create", &json!({"Name": "wide", "Driver": "weave", "Scope": scope}).to_string()).await;
+        assert!(message(&body).starts_with("the network plugin weave has the scope global"), "{body}");
+    }
+}

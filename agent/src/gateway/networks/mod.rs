@@ -23,7 +23,7 @@ use super::{
         version::NEWEST,
     },
 };
-use crate::{membership::Membership, network::Networks};
+use crate::{engine_error::explain_global_plugin, membership::Membership, network::Networks};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -31,7 +31,9 @@ use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use swarm_protocol::Caller;
 use swarm_protocol::NetworkView;
-use swarm_types::{DRIVER_OVERLAY, ENGINE_NETWORKS, network_inspection::NetworkInspection};
+use swarm_types::{DRIVER_OVERLAY, ENGINE_NETWORKS, LocalNodeState, network_inspection::NetworkInspection};
+
+const BUILT_IN_DRIVERS: [&str; 7] = ["", "bridge", "host", "ipvlan", "macvlan", "null", DRIVER_OVERLAY];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NetworkRef<'a> {
@@ -97,6 +99,10 @@ impl NetworkApi {
         let is_delete = *request.method() == Method::DELETE;
         let engine = self.engine.unless_hanging(self.engine.fetch(Method::GET, &lookup, Bytes::new())).await?;
         let native = parse_success::<Value>(&engine).filter(|network| !is_hidden_network(network));
+        if let Some(scope) = scope.filter(|scope| !(is_delete || is_local_only || is_cluster_only || scope.is_empty())) {
+            let not_found = ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"));
+            return native.filter(|network| network["Scope"] == scope.as_str()).map(|_| relay(engine)).ok_or(not_found);
+        }
         let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
         let view = self.network_view();
         // Without a manager, the name of a local network is never ambiguous.
@@ -175,7 +181,11 @@ impl NetworkApi {
         // The backends reject predefined names with their own message.
         let name = spec.get("Name").and_then(Value::as_str).filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
         let taken = |name: &str| ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
-        if spec.get("ConfigOnly") == Some(&Value::Bool(true)) || (!is("Driver", "overlay") && !is("Scope", "swarm")) {
+        let is_config_only = spec.get("ConfigOnly") == Some(&Value::Bool(true));
+        if let Some(driver) = spec.get("Driver").and_then(Value::as_str).filter(|_| !is_config_only) {
+            self.reject_global_plugin(driver, target).await?;
+        }
+        if is_config_only || (!is("Driver", "overlay") && !is("Scope", "swarm")) {
             if let Some(name) = name {
                 if self.is_name_in_cluster(name, target, caller).await {
                     return Err(taken(name));
@@ -195,6 +205,19 @@ impl NetworkApi {
         }
         let response = self.manager.fetch(Method::POST, target, caller, bytes).await.ok_or_else(refused)?;
         Ok(relay(response))
+    }
+
+    /// No endpoint tells the scope of a plugin. The engine refuses a local ingress network with any driver, and its reason tells it.
+    async fn reject_global_plugin(&self, driver: &str, target: &Target) -> Result<(), ApiError> {
+        if BUILT_IN_DRIVERS.contains(&driver) || self.membership.view().state == LocalNodeState::Inactive {
+            return Ok(());
+        }
+        let probe = json!({"Name": "swarm-scope-probe", "Driver": driver, "Scope": "local", "Ingress": true});
+        let response = self.engine.fetch(Method::POST, target, probe.to_string().into()).await?;
+        match explain_global_plugin(driver, &String::from_utf8_lossy(&response.body)) {
+            Some(text) => Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text)),
+            None => Ok(()),
+        }
     }
 
     /// Returns false if the cluster is unavailable, so that local networks can still be created.

@@ -67,6 +67,9 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
     require_cluster(&view.state)?;
     // `verbose` is only validated, because only the nodes have the details.
     request.query.strict_flag("verbose")?;
+    if !["", swarm_types::SCOPE_SWARM].contains(&request.query.get("scope")) {
+        return Err(ResolveError::NotFound { kind: "network", input: request.target.clone() }.into());
+    }
     let network = resolve_network(view, &request.target)?;
     let held = || view.state.addresses_of(network.id).map(|(address, _)| address).collect::<Vec<_>>();
     let status = (request.version >= AddressUsage::SINCE && view.covers(&network.spec.labels))

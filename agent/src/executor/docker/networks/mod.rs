@@ -200,7 +200,12 @@ impl DockerExecutor {
         request.options.get_or_insert_default().insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
         request.labels.get_or_insert_default().insert(LABEL.to_owned(), desired.id.to_string());
         request.labels.get_or_insert_default().extend(desired.stack.map(|stack| (LABEL_STACK.to_owned(), stack.to_owned())));
-        Ok(engine.docker().create_network(request).await.map_err(|error| self.client.classify_error(engine, error))?.id)
+        let driver = request.driver.clone().unwrap_or_default();
+        let created = engine.docker().create_network(request).await.map_err(|error| {
+            let refusal = crate::engine_error::explain_global_plugin(&driver, &error.to_string());
+            refusal.map_or_else(|| self.client.classify_error(engine, error), ExecutorError::Rejected)
+        });
+        Ok(created?.id)
     }
 
     /// Does nothing if the container has already run.

@@ -31,6 +31,8 @@ pub(crate) fn create_request(network: &Network, owner: &str, present: &[EngineNe
     let description = serde_json::to_string(&network).expect("a network is plain JSON");
     Ok(NetworkCreateRequest {
         driver: Some(network.driver),
+        // Otherwise a plugin of global scope would give each host a network of its own, with the same addresses.
+        scope: Some("local".to_owned()),
         ipam,
         enable_ipv6: Some(network.enable_ipv6),
         options: Some(network.options.into_iter().collect()),
