@@ -19,9 +19,11 @@ run_seeds() {
 }
 
 run_compose() {
-	prefix=$target/tools/compose-5.5.1-docker-29.5.2
-	[ -x "$prefix/bin/docker-compose" ] || micromamba create -q -y -p "$prefix" -c conda-forge docker-compose=5.5.1 docker-cli=29.5.2 || return
-	SWARM_COMPOSE_TOOLS=$prefix/bin cargo test --locked -p swarm-compose --test differential -- --ignored --nocapture
+	prefix=$target/tools/compose-5.5.1-docker-29.5.2-traefik-3.7
+	[ -x "$prefix/bin/docker-compose" ] ||
+		micromamba create -q -y -p "$prefix" -c conda-forge docker-compose=5.5.1 docker-cli=29.5.2 traefik=3.7 || return
+	SWARM_COMPOSE_TOOLS=$prefix/bin cargo test --locked -p swarm-compose --test differential -- --ignored --nocapture &&
+		sh scripts/fetch.sh newest-docker && run_checks "SWARM_COMPOSE_TOOLS=$prefix/bin" "compose application:"
 }
 
 run_chaos() {

@@ -82,6 +82,7 @@ fn list_scenarios() -> Vec<Scenario> {
         compatibility::newer_engine::scenarios,
         hosts::single_host::scenarios,
         compatibility::docker_py::scenarios,
+        compatibility::compose_app::scenarios,
         compatibility::clients::scenarios,
         services::secrets_and_configs::scenarios,
         services::stacks::scenarios,

@@ -1,6 +1,7 @@
 //! Conformance with Docker Swarm, and real clients and engines.
 
 pub(crate) mod clients;
+pub(crate) mod compose_app;
 pub(crate) mod conformance;
 pub(crate) mod docker_cli;
 pub(crate) mod docker_py;

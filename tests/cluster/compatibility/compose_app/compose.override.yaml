@@ -1,0 +1,4 @@
+services:
+  web:
+    environment:
+      SHOP_STAGE: override
