@@ -40,7 +40,10 @@ async fn count_services(cli: &Cli) -> CliResult<Vec<StackStatus>> {
     for name in services.into_iter().filter_map(|mut service| service.spec.labels.remove(NAMESPACE_LABEL)) {
         *counts.entry(name).or_default() += 1;
     }
-    Ok(counts.into_iter().map(|(name, services)| StackStatus { name, services, usage: BTreeMap::new(), policy: None }).collect())
+    Ok(counts
+        .into_iter()
+        .map(|(name, services)| StackStatus { name, services, usage: BTreeMap::new(), policy: None, compose: false })
+        .collect())
 }
 
 fn format_quota(stack: &StackStatus) -> String {

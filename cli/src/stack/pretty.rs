@@ -8,6 +8,9 @@ pub(super) fn pretty(stack: &StackStatus) -> String {
     let mut out = LineWriter(format!("Name:           {}", stack.name));
     out.line(&format!("Services:       {}", stack.services));
     out.line(&format!("Restricted:     {}", stack.policy.as_ref().is_some_and(|policy| policy.restricted)));
+    if stack.compose {
+        out.line("Compose:        true");
+    }
     let usage = QuotaResource::ALL.iter().map(|resource| format_field(resource.as_str(), &format_usage(stack, *resource)));
     add_section(&mut out, "Use/Limit:", usage);
     let Some(policy) = &stack.policy else { return out.0 };

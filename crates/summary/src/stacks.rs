@@ -78,7 +78,29 @@ pub fn find_stack(view: &View, name: &str) -> Result<StackStatus, ResolveError> 
 pub fn describe_stack(state: &State, name: &str) -> StackStatus {
     let policy = state.access().policy(name).map(|policy| &**policy);
     let services = state.stack_objects(name).filter(|object| object.as_service().is_some()).count() as u64;
-    StackStatus { name: name.to_owned(), services, usage: stack_usage(state, name, policy), policy: policy.cloned() }
+    StackStatus {
+        name: name.to_owned(),
+        services,
+        usage: stack_usage(state, name, policy),
+        policy: policy.cloned(),
+        compose: is_compose_stack(state, name),
+    }
+}
+
+/// Whether the last deployment or rollback had `--compose`. Services that its file lacks, and the writes of other clients, do not count.
+#[must_use]
+pub fn is_compose_stack(state: &State, name: &str) -> bool {
+    let Some(deployment) = state.stacks().named(name).map(|stack| &stack.deployment) else { return false };
+    let Some(revision) = state.stacks().revision(deployment.target) else { return false };
+    let has_label = |name: &str| revision.service(name).is_some_and(|it| it.spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL));
+    // The record of a stack outlives `docker stack rm` for a while.
+    let exists = state.stack_objects(name).any(|object| object.as_service().is_some());
+    exists
+        && match &deployment.steps[..] {
+            // A rollback has no step for a job.
+            [] => revision.services.iter().any(|service| has_label(&service.spec.name)),
+            steps => steps.iter().any(|step| has_label(&step.name)),
+        }
 }
 
 /// Returns the services of each visible stack that has a service or a policy.

@@ -3,11 +3,12 @@
 use super::checker::{Checker, Origin, Risk};
 use swarm_routing::{RouteAdmission, is_label_granted};
 use swarm_types::{
-    CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, STACK_LABEL,
+    CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, Release, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
     autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL, is_external_switch},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
     claims::{DISPOSABLE_LABEL, SHARED_LABEL},
+    deploy::{BUILT_LABEL, COMPOSE_LABEL, MIN_RELEASE_LABEL},
     host_access::HostOption,
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
@@ -43,7 +44,9 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             checker.check_alias(field, object);
         }
         match (name.as_str(), owner) {
-            (swarm_types::deploy::BUILT_LABEL, LabelOwner::Service) => {}
+            (BUILT_LABEL | COMPOSE_LABEL, LabelOwner::Service) => {}
+            // `--compose` sets it, and needs this release anyway.
+            (MIN_RELEASE_LABEL, LabelOwner::Service) if Release::parse(value) == Some(Release::V0_2) => {}
             (STACK_LABEL, _) if *value != policy.name => {
                 checker.report(risk, field, format!("the label {STACK_LABEL} must be {}", policy.name), None);
             }

@@ -183,6 +183,9 @@ pub struct StackStatus {
     pub services: u64,
     pub usage: Amounts,
     pub policy: Option<StackPolicy>,
+    /// Whether the last deployment had `--compose`. The next one then has it by default.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compose: bool,
 }
 
 /// The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the others by name.

@@ -1,6 +1,7 @@
 //! Defines the requests and responses of deployments: stacks, plans, revisions, canaries, and the versions of secrets and configs.
 
 mod build;
+mod compose;
 mod diff;
 mod obstacles;
 mod plan;
@@ -9,6 +10,7 @@ mod status;
 
 pub use crate::objects::metadata::PayloadVersions;
 pub use build::*;
+pub use compose::*;
 pub use diff::*;
 pub use obstacles::*;
 pub use plan::*;

@@ -68,8 +68,9 @@ macro_rules! host_label {
 
 const LABELS: &[Label] = &[
     Label { name: crate::deploy::BUILT_LABEL, since: Release::FIRST, expected: "true", parse: |_, value| (value == "true").then_some(()) },
+    Label { name: crate::deploy::COMPOSE_LABEL, since: Release::V0_2, expected: "true", parse: |_, value| (value == "true").then_some(()) },
     Label {
-        name: "swarm.min-release",
+        name: crate::deploy::MIN_RELEASE_LABEL,
         since: Release::FIRST,
         expected: "a release such as 0.1",
         parse: |extensions, value| Release::parse(value).map(|release| extensions.min_release = Some(release)),

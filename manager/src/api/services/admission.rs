@@ -411,10 +411,17 @@ fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, s
     if step.is_some() { Ok(()) } else { routes::admission::check_service(view, spec, existing) }
 }
 
-/// Returns the warnings about a new restriction, new host access and a second writer, one in each line.
+/// Returns the warnings about a new restriction, new host access, a second writer and a lost `--compose`, one in each line.
 fn describe_consequences(view: &View, spec: &ServiceSpec, stored: Option<&ServiceSpec>) -> Option<String> {
-    let lines =
-        [restriction_warning(view, &spec.labels), host_access::describe_new_access(stored, spec), describe_second_writer(view, spec)];
+    let is_compose = |spec: &ServiceSpec| spec.labels.contains_key(swarm_types::deploy::COMPOSE_LABEL);
+    let lost_mode = (stored.is_some_and(is_compose) && !is_compose(spec))
+        .then(|| "the service was deployed with --compose, and this update is not: check its variables, mounts and ports".to_owned());
+    let lines = [
+        restriction_warning(view, &spec.labels),
+        host_access::describe_new_access(stored, spec),
+        describe_second_writer(view, spec),
+        lost_mode,
+    ];
     let lines = Vec::from_iter(lines.into_iter().flatten());
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
