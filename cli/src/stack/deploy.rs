@@ -59,7 +59,9 @@ fn parse_scope(text: &str) -> Result<RollbackScope, &'static str> {
 pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResult {
     let request = match &args.plan {
         Some(_) if args.request.conflicts_with_plan() => {
-            return Err(CliError::flags("--plan cannot be combined with --build, --compose-file, --profile, --prune or --resolve-image"));
+            return Err(CliError::flags(
+                "--plan cannot be combined with --build, --compose, --compose-file, --profile, --prune or --resolve-image",
+            ));
         }
         Some(path) => SavedPlan::read(path, name)?.into_request(&args.request, cli).await?,
         None => args.request.prepare(name, args.wait.quiet.unwrap_or_default(), cli).await?.request,

@@ -1,6 +1,7 @@
 //! Loads the compose files that the command line names.
 
 use crate::cli::Cli;
+use crate::command_line::values;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
 use crate::query::Filters;
@@ -10,7 +11,8 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use swarm_client::paths;
-use swarm_compose::{ComposeError, LoadOptions, NAMESPACE_LABEL, Project, Source, Stack, decode_text, load};
+use swarm_compose::{ComposeError, Dialect, LoadOptions, NAMESPACE_LABEL, Project, Source, Stack, decode_text, find_files, load_from};
+use swarm_types::access::StackStatus;
 use swarm_types::deploy::StackSource;
 use swarm_types::host_access::{HostOption, StackHostAccess};
 use swarm_types::{Service, ServiceSpec};
@@ -20,6 +22,9 @@ const PROFILES: &str = "COMPOSE_PROFILES";
 
 #[derive(clap::Args, Debug)]
 pub(super) struct FileFlags {
+    /// Find and read the files as Docker Compose does; a deployed stack remembers it
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    compose: Option<bool>,
     /// Path to a Compose file, or "-" to read from stdin
     #[arg(short = 'c', long, value_name = "strings", value_delimiter = ',')]
     compose_file: Vec<String>,
@@ -29,9 +34,14 @@ pub(super) struct FileFlags {
 }
 
 impl FileFlags {
-    /// Loads and merges the files. Later files override earlier ones.
-    pub(super) fn load(&self, interpolate: bool) -> CliResult<Project> {
-        self.merge(&self.read_sources()?, interpolate)
+    /// Returns the merged files, and prints their warnings.
+    pub(super) fn render(&self, interpolate: bool) -> CliResult<String> {
+        let options = LoadOptions { interpolate, ..load_options(Dialect::from_flag(self.compose.unwrap_or_default())) };
+        let project = self.merge(&self.read_sources(&options)?, &options)?;
+        let to_cli_error = |error: ComposeError| fail_with_warnings(&error, &project.warnings());
+        let text = project.to_yaml(&options).map_err(to_cli_error)?;
+        project.ignored_option_warnings(&options).map_err(to_cli_error)?.iter().for_each(|warning| warn(warning));
+        Ok(text)
     }
 
     /// Returns the objects of the stack, and the text for the editor of the web UI. Prints the warnings of the files.
@@ -42,15 +52,16 @@ impl FileFlags {
         select_options: fn(StackHostAccess) -> Vec<HostOption>,
         cli: &Cli,
     ) -> CliResult<(Stack, Option<StackSource>)> {
-        let sources = self.read_sources()?;
-        let mut project = self.merge(&sources, true)?;
+        let dialect = self.select_dialect(name, cli).await?;
+        let sources = self.read_sources(&load_options(dialect))?;
+        let mut project = self.merge(&sources, &load_options(dialect))?;
         if project.has_host_keys() {
             project.host_options = select_options(cli.api.find(&paths::inspect_stack_host_access(name)).await?.unwrap_or_default());
         }
-        let stack = project.stack(name, &load_options(&[])).map_err(|error| fail_with_warnings(&error, &project.warnings))?;
+        let stack = project.stack(name, &load_options(dialect)).map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
         if stack.has_host_addresses() {
             let deployed = list_deployed_specs(name, cli).await?;
-            stack.check_host_addresses(|name| deployed.get(name)).map_err(|error| fail_with_warnings(&error, &project.warnings))?;
+            stack.check_host_addresses(|name| deployed.get(name)).map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
         }
         stack.warnings.iter().for_each(|warning| warn(warning));
         let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !stack.has_inline_secret);
@@ -58,31 +69,58 @@ impl FileFlags {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.compose_file.is_empty() && self.profile.is_empty()
+        self.compose.is_none() && self.compose_file.is_empty() && self.profile.is_empty()
     }
 
-    fn read_sources(&self) -> CliResult<Vec<Source>> {
-        if self.compose_file.iter().all(|file| file.is_empty()) {
+    async fn select_dialect(&self, name: &str, cli: &Cli) -> CliResult<Dialect> {
+        if let Some(flag) = self.compose {
+            return Ok(Dialect::from_flag(flag));
+        }
+        let is_compose = cli.api.find::<StackStatus>(&paths::inspect_stack(name)).await?.is_some_and(|stack| stack.compose);
+        if is_compose {
+            warn(&format!("Stack {name} uses --compose, until a deployment has --compose=false."));
+        }
+        Ok(Dialect::from_flag(is_compose))
+    }
+
+    fn read_sources(&self, options: &LoadOptions<'_>) -> CliResult<Vec<Source>> {
+        let is_searched = self.compose_file.is_empty() && options.dialect == Dialect::Compose;
+        let files = if is_searched { find_project_files(options)? } else { self.compose_file.clone() };
+        if files.iter().all(|file| file.is_empty()) {
             return Err("specify a Compose file (with --compose-file)".into());
         }
-        self.compose_file.iter().enumerate().map(|(at, file)| source(file, at == 0)).collect()
+        files.iter().enumerate().map(|(at, file)| source(file, at == 0)).collect()
     }
 
-    fn merge(&self, sources: &[Source], interpolate: bool) -> CliResult<Project> {
-        let profiles = self.profiles();
-        let load_options = LoadOptions { interpolate, ..load_options(&profiles) };
-        load(sources, &load_options).map_err(|failure| fail_with_warnings(&failure.error, &failure.warnings))
+    /// Later files override earlier ones.
+    fn merge(&self, sources: &[Source], options: &LoadOptions<'_>) -> CliResult<Project> {
+        let profiles = self.profiles(options.dialect);
+        let working_dir = self.compose_file.is_empty().then(std::env::current_dir).transpose()?;
+        load_from(working_dir.as_deref(), sources, &LoadOptions { profiles: &profiles, ..*options })
+            .map_err(|failure| fail_with_warnings(&failure.error, &failure.warnings))
     }
 
-    fn profiles(&self) -> Vec<String> {
-        let of_environment = process_variable(PROFILES).unwrap_or_default();
+    /// For Compose the flag replaces the variable, which the loader reads.
+    fn profiles(&self, dialect: Dialect) -> Vec<String> {
+        let of_environment = process_variable(PROFILES).filter(|_| dialect == Dialect::Stack).unwrap_or_default();
         let named = of_environment.split(',').filter(|profile| !profile.is_empty()).map(str::to_owned);
         self.profile.iter().cloned().chain(named).collect()
     }
 }
 
+/// Prints the paths, because an override for development or a file of a parent folder may surprise the operator.
+fn find_project_files(options: &LoadOptions<'_>) -> CliResult<Vec<String>> {
+    let paths = find_files(&std::env::current_dir()?, options).map_err(|error| error.to_string())?;
+    let files = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
+    if files.is_empty() {
+        return Err("found no compose.yaml or docker-compose.yml in this folder or above it; name a file with --compose-file".into());
+    }
+    warn(&format!("Reading {}", files.join(", ")));
+    Ok(files)
+}
+
 /// Prints the warnings, because an unset variable or an ignored `.env` may be the cause of the error.
-pub(super) fn fail_with_warnings(error: &ComposeError, warnings: &[String]) -> CliError {
+fn fail_with_warnings(error: &ComposeError, warnings: &[String]) -> CliError {
     warnings.iter().for_each(|warning| warn(warning));
     CliError::new(error.to_string())
 }
@@ -95,14 +133,14 @@ pub(super) async fn list_deployed_specs(stack: &str, cli: &Cli) -> CliResult<BTr
 }
 
 /// Gives the compose loader access to this host's environment variables and files.
-pub(super) fn load_options(profiles: &[String]) -> LoadOptions<'_> {
+pub(super) fn load_options(dialect: Dialect) -> LoadOptions<'static> {
     LoadOptions {
-        dialect: Default::default(),
+        dialect,
         variables: &process_variable,
         read: &read,
         interpolate: true,
         budget: swarm_compose::Budget::default(),
-        profiles,
+        profiles: &[],
     }
 }
 

@@ -33,7 +33,6 @@ use grant::GrantArgs;
 use plan::PlanArgs;
 use quota::QuotaArgs;
 use swarm_client::paths;
-use swarm_compose::LoadOptions;
 use swarm_types::{Task, access::StackPolicyUpdate};
 
 const PLAN_EXAMPLES: &str = "swarm stack plan -c shop.yml --out shop.plan shop
@@ -141,13 +140,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
     match command {
         StackCommand::Config(args) => {
             invocation.no_args(&args.args)?;
-            let interpolate = !args.skip_interpolation.unwrap_or_default();
-            let project = args.files.load(interpolate)?;
-            let to_cli_error = |error: swarm_compose::ComposeError| files::fail_with_warnings(&error, &project.warnings);
-            let load_options = LoadOptions { interpolate, ..files::load_options(&[]) };
-            let text = project.to_yaml(&load_options).map_err(to_cli_error)?;
-            project.ignored_option_warnings(&load_options).map_err(to_cli_error)?.iter().for_each(|warning| warn(warning));
-            print(&text)
+            print(&args.files.render(!args.skip_interpolation.unwrap_or_default())?)
         }
         StackCommand::Deploy(args) => deploy::deploy(&args, one_stack(&args.stacks, invocation)?, cli).await,
         StackCommand::Plan(args) => plan::plan(&args, one_stack(&args.stacks, invocation)?, cli).await,

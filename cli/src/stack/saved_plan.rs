@@ -1,6 +1,7 @@
 //! Writes and reads the file of `stack plan --out`. It holds no registry credentials, and neither the value nor a digest of a secret.
 
 use super::endpoint;
+use super::files::load_options;
 use super::request::{PreparedRequest, RequestFlags};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::path::Path;
 use swarm_client::paths;
-use swarm_compose::SecretSource;
+use swarm_compose::{Dialect, SecretSource, read_variable};
 use swarm_types::deploy::{DeployRequest, ObjectChange, StackPlan};
 
 #[derive(Serialize, Deserialize)]
@@ -88,6 +89,10 @@ impl SavedPlan {
 fn read_secret(source: &SecretSource) -> CliResult<Vec<u8>> {
     Ok(match source {
         SecretSource::File(path) => std::fs::read(path).map_err(|error| open_error(&path.to_string_lossy(), &error))?,
+        SecretSource::DotEnv { name, dir } => {
+            let value = read_variable(name, dir, &load_options(Dialect::Compose)).map_err(|error| error.to_string())?;
+            value.ok_or_else(|| format!("variable {name:?} is set neither in the shell nor in {}/.env", dir.display()))?.into_bytes()
+        }
         SecretSource::Variable(name) => {
             process_variable(name).ok_or_else(|| format!("environment variable {name:?} is not set"))?.into_bytes()
         }

@@ -50,7 +50,7 @@ fn a_deployment_is_one_request_and_queries_each_image_once() {
     let dir = tempfile::tempdir().expect("the temp directory is writable");
     let run = daemon.run(&format!("stack deploy -d --prune --rollback=stack --timeout 2m -c {} s", file(&dir, FILE)));
     assert_eq!(run, CliOutput::ok("Creating service s_web\n"));
-    assert_eq!(daemon.requests().len(), 3);
+    assert_eq!(daemon.requests().len(), 4);
     let body = last_body(&daemon);
     assert_eq!(json!([body["Prune"], body["Rollback"], body["TimeoutSeconds"], body["Source"]["Text"]]), json!([true, "stack", 120, FILE]));
     assert_eq!(body["Stack"].to_string().matches(":1@sha256:aaa").count(), 3);
@@ -158,7 +158,8 @@ fn a_port_with_a_host_address_is_an_error_unless_it_is_published() {
         let spec = json!({"Name": "s_db", "EndpointSpec": {"Ports": [{"PublishedPort": 80, "TargetPort": 81}]}});
         let time = "2026-01-01T00:00:00Z";
         let services = json!([{"ID": "a".repeat(25), "Version": {"Index": 1}, "CreatedAt": time, "UpdatedAt": time, "Spec": spec}]);
-        Some((200, if request.route == "GET /services" { services } else { json!({"Number": 1}) }.to_string()))
+        let response = if request.route == "GET /services" { services } else { json!({"Number": 1}) };
+        (request.route != "GET /swarm/stacks/s").then(|| (200, response.to_string()))
     });
     let dir = tempfile::tempdir().expect("the temp directory is writable");
     let run = |command: &str, service: &str| {
@@ -181,6 +182,6 @@ fn an_ignored_dot_env_is_named_also_before_an_error() {
     for tag in ["${SHOP_TAG:-1}", "${SHOP_TAG:?}", "$SHOP_TAG"] {
         let path = file(&dir, &format!("services: {{a: {{image: 'x:{tag}'}}}}"));
         let error = daemon.run(&format!("stack plan -c {path} s")).err;
-        assert!(error.contains("set these variables: SHOP_TAG") && !error.contains("hidden"), "{error}");
+        assert!(error.contains("With --compose, these would differ: SHOP_TAG from") && !error.contains("hidden"), "{error}");
     }
 }

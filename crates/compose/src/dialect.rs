@@ -13,17 +13,20 @@ pub enum Dialect {
     Compose,
 }
 
+impl Dialect {
+    #[must_use]
+    pub fn from_flag(is_compose: bool) -> Self {
+        if is_compose { Self::Compose } else { Self::Stack }
+    }
+}
+
 /// The parts of a project that `--compose` would change.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DialectDifferences(RefCell<BTreeSet<String>>);
 
 impl DialectDifferences {
-    /// Whether Compose's rule applies. If not, the warning names `subject`. Call it only where the rule changes the result.
-    pub(crate) fn follows_compose(&self, dialect: Dialect, subject: impl Into<String>) -> bool {
-        if dialect == Dialect::Stack {
-            self.0.borrow_mut().insert(subject.into());
-        }
-        dialect == Dialect::Compose
+    pub(crate) fn add(&self, subject: impl Into<String>) {
+        self.0.borrow_mut().insert(subject.into());
     }
 
     pub(crate) fn warning(&self) -> Option<String> {

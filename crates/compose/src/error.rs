@@ -11,6 +11,8 @@ pub enum ComposeError {
     Unreadable { path: PathBuf, reason: String },
     #[error("failed to parse {file}: {reason}")]
     Yaml { file: String, reason: String, line: Option<usize> },
+    #[error("failed to read {}: line {line}: {reason}", path.display())]
+    EnvFile { path: PathBuf, line: usize, reason: String },
     #[error("unsupported Compose file version: {version}")]
     Version { version: String },
     #[error("version mismatched between two composefiles : {first} and {second}")]

@@ -8,6 +8,8 @@
 //! ignores is therefore ignored here too, even if services support it. The exceptions are `depends_on`, `build`, the keys of sidecars,
 //! and the keys that host access allows. Where `docker stack` loses a value, the crate follows Compose and warns (`load/docker_stack.rs`).
 //!
+//! With [`Dialect::Compose`] a file means what it means for Compose instead. Without it, one warning names all that would differ.
+//!
 //! On a manager the crate reads only the request (`upload/`). Each step that can multiply its input first pays from a budget.
 
 mod budget;
@@ -32,7 +34,7 @@ pub use budget::Budget;
 pub use decode::decode_text;
 pub use dialect::Dialect;
 pub use error::ComposeError;
-pub use load::{LoadError, Source, load};
+pub use load::{LoadError, Source, find_files, load, load_from, read_variable};
 pub use options::{LoadOptions, Lookup, ReadFile};
 pub use project::{Project, clean_path};
 pub use stack::{Build, Dockerfile, IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, ServiceBuild, Stack};

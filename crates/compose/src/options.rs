@@ -7,7 +7,7 @@ use std::path::Path;
 /// Looks up an environment variable.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Reads a file. The error is a message for the user.
+/// Reads a file. The error is a message for the user, in the words of the operating system.
 pub type ReadFile<'a> = &'a dyn Fn(&Path) -> Result<Vec<u8>, String>;
 
 #[derive(Clone, Copy)]
@@ -20,4 +20,12 @@ pub struct LoadOptions<'a> {
     /// The enabled profiles. `*` enables all.
     pub profiles: &'a [String],
     pub budget: Budget<'a>,
+}
+
+/// The error of an upload for a missing file.
+pub(crate) const FILE_NOT_SENT: &str = "the file was not sent with the stack file";
+
+/// Classifies an error of [`ReadFile`]. A folder counts as missing, because some projects keep Python's packages in `.env`.
+pub(crate) fn is_missing_file(reason: &str) -> bool {
+    ["no such file", "is a directory", FILE_NOT_SENT].iter().any(|start| reason.to_lowercase().starts_with(start))
 }

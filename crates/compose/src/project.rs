@@ -2,25 +2,51 @@
 
 use crate::LoadOptions;
 use crate::dialect::DialectDifferences;
+use crate::error::Result;
+use crate::node::Node;
 use serde_norway::Mapping;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 /// Merged and normalized compose files.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Project {
+    /// The name that Compose gives the project. `None` without `--compose`, and for an upload that declares none.
+    pub name: Option<String>,
+    /// False for the name of the folder.
+    pub(crate) is_name_declared: bool,
+    /// With `--compose`, the values of secrets and configs, by the key path of their `environment` and the name of the variable.
+    pub(crate) payload_variables: BTreeMap<(String, String), String>,
+    /// With `--compose`, the unset variables including those with a default.
+    pub(crate) missing_variables: BTreeSet<String>,
     pub(crate) version: String,
     /// The top-level sections.
     pub(crate) tree: Mapping,
     /// The base of relative paths.
     pub(crate) dir: PathBuf,
-    /// The warnings of the stack include these. They may also explain why the conversion fails.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     pub(crate) dialect_differences: DialectDifferences,
     /// The options whose keys the conversion applies. A loaded project has none.
     pub host_options: Vec<swarm_types::host_access::HostOption>,
 }
 
 impl Project {
+    /// Returns the warnings so far, which may explain why a conversion has failed. The warnings of a stack include them.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.iter().cloned().chain(self.dialect_differences.warning()).collect()
+    }
+
+    /// Returns the value for the `environment` of a secret or config.
+    pub(crate) fn payload_variable(&self, variable: &Node<'_>, load_options: &LoadOptions<'_>) -> Result<Option<String>> {
+        let name = variable.text()?;
+        let Some(value) = self.payload_variables.get(&(variable.path.clone(), name.clone())) else {
+            return Ok((load_options.variables)(&name));
+        };
+        load_options.budget.charge(|| value.len())?;
+        Ok(Some(value.clone()))
+    }
+
     /// Resolves a path against the project directory.
     pub(crate) fn path(&self, text: &str) -> PathBuf {
         resolve_path(&self.dir, text)

@@ -12,7 +12,10 @@ impl Project {
     /// Renders one compose file in the layout of `docker stack config`. The file yields the same stack from any directory.
     pub fn to_yaml(&self, load_options: &LoadOptions<'_>) -> Result<String> {
         let mut root = Mapping::new();
-        root.insert("version".into(), self.version.clone().into());
+        match &self.name {
+            Some(name) => root.insert("name".into(), name.clone().into()),
+            None => root.insert("version".into(), self.version.clone().into()),
+        };
         root.extend(resolve_sections(self, load_options)?);
         Ok(yaml::text(&root))
     }

@@ -15,7 +15,7 @@ pub(crate) fn text(root: &Mapping) -> String {
 /// Returns the keys that come first in the map at `path`. The other keys follow by name.
 fn leading_keys(path: &[&str]) -> &'static [&'static str] {
     match path {
-        [] => &["version", "services", "networks", "volumes", "secrets", "configs"],
+        [] => &["name", "version", "services", "networks", "volumes", "secrets", "configs"],
         ["services", _, "deploy"] => {
             &["mode", "replicas", "labels", "update_config", "rollback_config", "resources", "restart_policy", "placement"]
         }

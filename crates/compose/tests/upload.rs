@@ -13,6 +13,7 @@ fn convert(text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (O
     Upload {
         host_options: swarm_types::host_access::HostOption::ALL,
         stack: "shop",
+        dialect: Default::default(),
         request: &request,
         is_stored: &|_, name| name == "shop_stored",
         find_service: &|_| None,
@@ -91,7 +92,7 @@ fn sent_files_and_variables_are_read() {
 fn the_dot_env_of_an_included_file_is_named_without_its_values() {
     let files = [("sub/web.yml", "services: {web: {image: 'web:${TAG:-1}'}}"), ("sub/.env", "TAG=hidden")];
     let diagnostics = convert("include: [sub/web.yml]", &files, &[]).1;
-    assert_eq!(diagnostics[0].message, "Ignoring sub/.env, as `docker stack` does. To use its values, set these variables: TAG");
+    assert_eq!(diagnostics[0].message, "Reading the file as `docker stack` does. With --compose, these would differ: TAG from sub/.env");
     assert_eq!(convert("include: [sub/web.yml]", &files, &[("TAG", "2")]).1, []);
 }
 

@@ -4,7 +4,7 @@
 //! A default may contain variables. Keys are not interpolated. See the Compose Specification, chapter Interpolation.
 
 use crate::error::Result;
-use crate::{ComposeError, Lookup};
+use crate::{ComposeError, Dialect, Lookup};
 use std::collections::BTreeSet;
 
 /// A deeper default is invalid. Each level recurses.
@@ -15,6 +15,8 @@ pub(super) struct Expansion<'a> {
     path: &'a str,
     original: &'a str,
     lookup: Lookup<'a>,
+    /// Compose keeps a `$` before no name, and pairs all braces in a default.
+    dialect: Dialect,
     pub(super) unset: BTreeSet<&'a str>,
     pub(super) unset_without_default: BTreeSet<&'a str>,
     /// Why `docker stack` gets another text.
@@ -23,8 +25,8 @@ pub(super) struct Expansion<'a> {
 
 impl<'a> Expansion<'a> {
     /// `path` appears in error messages.
-    pub(super) fn new(path: &'a str, original: &'a str, lookup: Lookup<'a>) -> Self {
-        Self { path, original, lookup, unset: BTreeSet::new(), unset_without_default: BTreeSet::new(), difference: None }
+    pub(super) fn new(path: &'a str, original: &'a str, lookup: Lookup<'a>, dialect: Dialect) -> Self {
+        Self { path, original, lookup, dialect, unset: BTreeSet::new(), unset_without_default: BTreeSet::new(), difference: None }
     }
 
     pub(super) fn run(&mut self) -> Result<String> {
@@ -46,12 +48,13 @@ impl<'a> Expansion<'a> {
                 expanded.push('$');
                 rest = behind;
             } else if let Some(inside) = after.strip_prefix('{') {
-                let end = closing_brace(inside).ok_or_else(|| self.invalid())?;
+                let end =
+                    closing_brace(inside, self.dialect).or_else(|| closing_brace(inside, Dialect::Stack)).ok_or_else(|| self.invalid())?;
                 expanded.push_str(&self.braced(&inside[..end])?);
                 rest = &inside[end + 1..];
             } else {
                 let name = name(after);
-                if name.is_empty() && is_nested {
+                if name.is_empty() && (is_nested || self.dialect == Dialect::Compose) {
                     expanded.push('$');
                 } else {
                     expanded.push_str(&self.braced(name)?);
@@ -107,13 +110,14 @@ fn name(text: &str) -> &str {
 }
 
 /// Finds the brace that closes the `${` before `text`.
-fn closing_brace(text: &str) -> Option<usize> {
+fn closing_brace(text: &str, dialect: Dialect) -> Option<usize> {
     let mut depth = 0usize;
     let mut before = ' ';
     for (at, c) in text.char_indices() {
         match c {
-            '{' if before == '$' && depth == NESTING_MAX => return None,
-            '{' if before == '$' => depth += 1,
+            '{' if before != '$' && dialect == Dialect::Stack => {}
+            '{' if depth == NESTING_MAX => return None,
+            '{' => depth += 1,
             '}' if depth == 0 => return Some(at),
             '}' => depth -= 1,
             _ => {}
@@ -134,7 +138,7 @@ mod tests {
             "EMPTY" => Some(String::new()),
             _ => None,
         };
-        Expansion::new("services.x.image", text, &lookup).run().map_err(|e| e.to_string())
+        Expansion::new("services.x.image", text, &lookup, Dialect::Stack).run().map_err(|e| e.to_string())
     }
 
     #[test]

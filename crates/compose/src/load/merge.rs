@@ -12,7 +12,7 @@ use serde_norway::{Mapping, Value};
 pub(super) enum MergeRules<'a> {
     /// For the files of the command line.
     DockerStack { variables: Lookup<'a> },
-    /// For `extends` and `include`, which only Compose has.
+    /// For `--compose`, and for `extends` and `include`, which only Compose has.
     Compose,
 }
 
@@ -69,6 +69,9 @@ impl MergeRules<'_> {
         let identity: fn(&Value) -> Option<String> = match (self, path) {
             // A short form with a variable has no keys before the interpolation.
             _ if !one.is_mapping() || !other.is_mapping() => return one == other,
+            (Self::Compose, ["services", _, "ports"]) if one.get("host_ip").zip(other.get("host_ip")).is_some_and(|(a, b)| a != b) => {
+                return false;
+            }
             (_, ["services", _, "ports"]) => port_identity,
             (_, ["services", _, "volumes"]) => |mount| Some(mount["target"].as_str()?.trim_end_matches('/').to_owned()),
             (Self::DockerStack { .. }, ["services", _, "secrets" | "configs"]) => |file| scalar(&file["source"]),

@@ -1,29 +1,35 @@
 //! Loads compose files into one project: resolves `include` and `extends`, merges the files and applies profiles.
 
+mod discovery;
 mod docker_stack;
+mod dot_env;
 mod interpolate;
 mod merge;
 mod normalize;
 mod parse;
 mod rebase;
+mod service_variables;
 mod tags;
 mod variables;
 mod warnings;
+
+pub use discovery::find_files;
+pub use variables::read_variable;
 
 use crate::budget::{copy_cost, merge_cost};
 use crate::error::Result;
 use crate::node::{Node, scalar};
 use crate::project::clean_path;
-use crate::{ComposeError, LoadOptions, Project};
+use crate::{ComposeError, Dialect, LoadOptions, Project};
 use docker_stack::{MergeStep, environment_differences};
 use merge::MergeRules;
 use parse::{Document, VERSION, parse};
 use rebase::PathPrefix;
 use serde_norway::{Mapping, Value};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tags::apply_resets;
-use variables::VariableScope;
+use variables::{EnvFiles, VariableScope};
 use warnings::LoadWarnings;
 
 const PROFILES_VARIABLE: &str = "COMPOSE_PROFILES";
@@ -50,23 +56,44 @@ pub struct LoadError {
 
 /// Loads and merges files. Later files override earlier ones. Relative paths resolve against the directory of the first file.
 pub fn load(sources: &[Source], load_options: &LoadOptions<'_>) -> std::result::Result<Project, LoadError> {
-    let dir = sources.first().map(|first| first.dir.clone()).unwrap_or_default();
-    let mut warnings = LoadWarnings::default();
-    let scope = VariableScope::new(&dir, None, load_options);
-    let result = ProjectLoader { scope: &scope, warnings: &mut warnings }.load_sources(sources);
-    let warnings = warnings.into_messages();
+    load_from(None, sources, load_options)
+}
+
+/// Like [`load`]. `working_dir` is the folder from which [`find_files`] has found the files. Its `.env` wins over that of the project.
+pub fn load_from(working_dir: Option<&Path>, sources: &[Source], options: &LoadOptions<'_>) -> std::result::Result<Project, LoadError> {
+    let mut warnings = LoadWarnings { needs_compose: options.dialect == Dialect::Compose, ..LoadWarnings::default() };
+    let result = load_project(working_dir, sources, options, &mut warnings);
+    let missing_variables = std::mem::take(&mut warnings.missing_variables);
+    let (warnings, dialect_differences) = warnings.into_messages();
     match result {
-        Ok((version, tree)) => {
-            Ok(Project { version, tree, dir, warnings, dialect_differences: Default::default(), host_options: Vec::new() })
-        }
-        Err(error) => Err(LoadError { error, warnings }),
+        Ok(project) => Ok(Project { warnings, dialect_differences, missing_variables, ..project }),
+        Err(error) => Err(LoadError { error, warnings: warnings.into_iter().chain(dialect_differences.warning()).collect() }),
     }
+}
+
+fn load_project(working_dir: Option<&Path>, sources: &[Source], options: &LoadOptions<'_>, warnings: &mut LoadWarnings) -> Result<Project> {
+    let dir = sources.first().map(|first| first.dir.clone()).unwrap_or_default();
+    let outer = working_dir.filter(|outer| *outer != dir).map(|outer| VariableScope::root(outer, options, warnings)).transpose()?;
+    let mut scope = VariableScope::new(EnvFiles::of_project(&dir, options), outer.as_ref(), options, warnings)?;
+    let mut project = Project { dir, ..Project::default() };
+    if scope.is_compose() {
+        let declared = discovery::declared_name(sources, &scope, warnings)?;
+        project.is_name_declared = declared.is_some();
+        project.name = declared.or_else(|| discovery::folder_name(&project.dir));
+        scope.project_name.clone_from(&project.name);
+    }
+    let mut loader = ProjectLoader { scope: &scope, warnings, payload_variables: &mut project.payload_variables };
+    (project.version, project.tree) = loader.load_sources(sources)?;
+    loader.inherit_variables(&mut project.tree)?;
+    service_variables::inline_env_files(&mut project.tree, &project.dir, &scope, warnings)?;
+    Ok(project)
 }
 
 /// Loads the files of the command line, or those of one entry of `include`.
 struct ProjectLoader<'a> {
     scope: &'a VariableScope<'a>,
     warnings: &'a mut LoadWarnings,
+    payload_variables: &'a mut BTreeMap<(String, String), String>,
 }
 
 impl ProjectLoader<'_> {
@@ -76,11 +103,17 @@ impl ProjectLoader<'_> {
         let Some((first, others)) = sources.split_first() else { return Ok((VERSION.to_owned(), Mapping::new())) };
         let Document { version, mut tree, .. } = self.load_file(first, &mut Vec::new())?;
         // An upload has one file and no shell, and its budget does not cover this comparison.
-        let compares_environment = options.interpolate && options.budget.spend.is_none();
+        let compares_environment = options.interpolate && options.budget.spend.is_none() && !self.scope.is_compose();
         let mut files = Vec::from_iter(compares_environment.then(|| tree.clone()));
         for source in others {
             let over = self.load_file(&Source { dir: first.dir.clone(), ..source.clone() }, &mut Vec::new())?;
+            let of_compose = self.merge(&[], tree.clone(), over.tree.clone(), &over.resets)?;
+            if self.scope.is_compose() {
+                tree = of_compose;
+                continue;
+            }
             if over.version != version {
+                self.warnings.dialect_differences.add("version");
                 let first = format!("{}:{version}", first.name);
                 return Err(ComposeError::VersionMismatch { first, second: format!("{}:{}", source.name, over.version) });
             }
@@ -89,6 +122,9 @@ impl ProjectLoader<'_> {
             MergeRules::DockerStack { variables: options.variables }.merge(&[], &mut tree, over.tree.clone());
             let step = MergeStep { base: &base, over: &over.tree.clone().into(), resets: &over.resets, merged: &tree.clone().into() };
             step.find_differences(&[], &mut self.warnings.differences);
+            if tree != of_compose {
+                self.warnings.dialect_differences.add(format!("the merge of {}", source.name));
+            }
             files.push(over.tree);
         }
         self.apply_profiles(&mut tree)?;
@@ -111,8 +147,8 @@ impl ProjectLoader<'_> {
         let mut document = parse(&source.name, &source.text, self.scope, self.warnings)?;
         // The including file wins, and then the earlier entry.
         for entry in Node::new("include", &document.tree.remove("include").unwrap_or_default()).items()? {
-            self.warnings.has_include_or_extends = true;
-            let included = self.load_included(source, &included_paths(&entry)?, visited)?;
+            self.warnings.needs_compose = true;
+            let included = self.load_included(source, &entry, visited)?;
             document.tree = self.merge(&[], included, document.tree, &document.resets)?;
         }
         let mut services = Mapping::new();
@@ -124,20 +160,46 @@ impl ProjectLoader<'_> {
         Ok(document)
     }
 
-    /// The files of one entry form a project in the directory of the first one.
-    fn load_included(&mut self, source: &Source, paths: &[String], visited: &mut Vec<PathBuf>) -> Result<Mapping> {
+    /// The files of one entry form a project, by default in the directory of the first one.
+    fn load_included(&mut self, source: &Source, entry: &Node<'_>, visited: &mut Vec<PathBuf>) -> Result<Mapping> {
         let options = self.scope.options;
+        let paths = included_paths(entry)?;
+        if !self.scope.is_compose() && entry.value.is_mapping() {
+            entry.check_keys(&["path"]).inspect_err(|_| self.warnings.dialect_differences.add("the options of include"))?;
+        }
         let Some((first_path, other_paths)) = paths.split_first() else { return Ok(Mapping::new()) };
-        let first = open(source, first_path, options)?;
-        let scope = VariableScope::new(&first.dir, Some(self.scope), options);
-        let mut loader = ProjectLoader { scope: &scope, warnings: self.warnings };
+        let project_dir = entry.get("project_directory").map(|dir| dir.text()).transpose()?;
+        let dir = project_dir.as_deref().map(Path::new).or(Path::new(first_path).parent()).unwrap_or(Path::new(""));
+        let first = Source { dir: source.dir.join(dir), ..open(source, first_path, options)? };
+        let env_files = match entry.get("env_file") {
+            Some(files) => EnvFiles::Named(files.texts()?.iter().map(|file| source.dir.join(file)).collect()),
+            None => EnvFiles::Default(first.dir.join(".env")),
+        };
+        let scope = VariableScope::new(env_files, Some(self.scope), options, self.warnings)?;
+        let mut loader = ProjectLoader { scope: &scope, warnings: self.warnings, payload_variables: self.payload_variables };
         let mut tree = loader.load_file(&first, visited)?.tree;
         for path in other_paths {
             let over = loader.load_file(&Source { dir: first.dir.clone(), ..open(source, path, options)? }, visited)?;
             tree = loader.merge(&[], tree, over.tree, &over.resets)?;
         }
-        PathPrefix::of_file(first_path, options.interpolate).rebase_project(&mut tree);
+        loader.inherit_variables(&mut tree)?;
+        PathPrefix::of_dir(dir, options.interpolate).rebase_project(&mut tree);
         Ok(tree)
+    }
+
+    /// Reads the variables that the files name without a `$`, while their scope exists.
+    fn inherit_variables(&mut self, tree: &mut Mapping) -> Result<()> {
+        service_variables::fill_bare_keys(tree, self.scope);
+        for section in ["secrets", "configs"].into_iter().filter(|_| self.scope.is_compose()) {
+            let objects = Node::new(section, tree.get(section).unwrap_or(&Value::Null)).entries()?;
+            for variable in objects.values().filter_map(|object| object.get("environment")) {
+                let name = variable.text()?;
+                if let Some(value) = self.scope.lookup(&name) {
+                    self.payload_variables.entry((variable.path, name)).or_insert(value);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Merges the service `name` over the service that it extends. `visited` holds the services visited, to detect cycles.
@@ -166,7 +228,7 @@ impl ProjectLoader<'_> {
         }
         let mut service = service.clone();
         let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else { return Ok(service) };
-        self.warnings.has_include_or_extends = true;
+        self.warnings.needs_compose = true;
         let node = Node::new(format!("services.{name}.extends"), &extends);
         let (file, other) = if extends.is_mapping() {
             node.check_keys(&["file", "service"])?;
@@ -197,13 +259,17 @@ impl ProjectLoader<'_> {
 
     fn apply_profiles(&mut self, tree: &mut Mapping) -> Result<()> {
         let enabled = BTreeSet::from_iter(self.scope.options.profiles.iter().map(String::as_str));
-        let disabled = disabled_services(tree, &enabled)?;
+        let mut disabled = disabled_services(tree, &enabled)?;
         if enabled.is_empty()
             && !disabled.is_empty()
-            && let Some((_, list)) = self.scope.find_in_dot_env(PROFILES_VARIABLE)
-            && disabled_services(tree, &list.split(',').map(str::trim).collect())? != disabled
+            && let Some(list) = self.scope.lookup_as_compose(PROFILES_VARIABLE)
         {
-            self.scope.report_if_only_in_dot_env(PROFILES_VARIABLE, self.warnings);
+            let of_compose = disabled_services(tree, &list.split(',').map(str::trim).collect())?;
+            if self.scope.is_compose() {
+                disabled = of_compose;
+            } else if of_compose != disabled {
+                self.scope.report_if_unset(PROFILES_VARIABLE, self.warnings);
+            }
         }
         if let Some(Value::Mapping(services)) = tree.get_mut("services") {
             services.retain(|name, _| scalar(name).is_none_or(|name| !disabled.contains(&name)));
@@ -216,7 +282,7 @@ fn included_paths(entry: &Node<'_>) -> Result<Vec<String>> {
     if !entry.value.is_mapping() {
         return Ok(vec![entry.text()?]);
     }
-    entry.check_keys(&["path"])?;
+    entry.check_keys(&["path", "env_file", "project_directory"])?;
     entry.get("path").map_or_else(|| Err(entry.invalid("must have a path")), |path| path.texts())
 }
 
@@ -291,6 +357,7 @@ mod tests {
         let files = [
             ("a/main.yml", "services: {w: {extends: {file: sub/base.yml, service: b}, tty: true}, v: {extends: w, image: y}}"),
             ("a/sub/base.yml", "services: {b: {image: x, env_file: e.env, volumes: ['./d:/d', 'n:/n']}}"),
+            ("a/sub/e.env", ""),
         ];
         let text = loaded(&files, 1, &[]).expect("the files load");
         assert!(text.contains("path: ./sub/e.env"), "{text}");

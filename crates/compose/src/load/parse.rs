@@ -45,9 +45,14 @@ pub(super) fn parse(file: &str, text: &str, scope: &VariableScope<'_>, warnings:
         return Err(ComposeError::invalid("(root)", "Top-level object must be a mapping"));
     };
     Node::new("(root)", &value).check_keys(&[&KEYS[..], &IGNORED].concat())?;
-    let version = version(tree.get("version"))?;
+    // Compose ignores the version.
+    let version =
+        version(tree.get("version").filter(|_| !scope.is_compose())).inspect_err(|_| warnings.dialect_differences.add("version"))?;
     let Value::Mapping(mut tree) = value else { unreachable!("it was a mapping above") };
     tree.remove("version");
+    if scope.is_compose() {
+        tree.remove("name");
+    }
     let ignored: Vec<&str> = IGNORED.into_iter().filter(|key| tree.remove(*key).is_some()).collect();
     let mut resets = Mapping::new();
     for section in SECTIONS {

@@ -15,6 +15,10 @@ impl<'a> PathPrefix<'a> {
         Self { dir: Path::new(file).parent().unwrap_or(Path::new("")), is_interpolated }
     }
 
+    pub(super) fn of_dir(dir: &'a Path, is_interpolated: bool) -> Self {
+        Self { dir, is_interpolated }
+    }
+
     pub(super) fn rebase_project(&self, tree: &mut Mapping) {
         for service in objects(tree, "services").filter_map(Value::as_mapping_mut) {
             if let Some(Value::Mapping(build)) = service.get_mut("build") {

@@ -1,7 +1,7 @@
 //! Names, labels and looks up the objects of a stack during the conversion.
 
 use crate::budget::copy_cost;
-use crate::dialect::{Dialect, DialectDifferences};
+use crate::dialect::Dialect;
 use crate::error::Result;
 use crate::node::Node;
 use crate::{LoadOptions, Project};
@@ -19,7 +19,6 @@ pub(crate) struct StackContext<'a> {
     pub(super) sections: BTreeMap<&'static str, BTreeMap<String, Node<'a>>>,
     pub(super) project: &'a Project,
     pub(super) load_options: &'a LoadOptions<'a>,
-    pub(super) dialect_differences: DialectDifferences,
 }
 
 impl StackContext<'_> {
@@ -30,7 +29,10 @@ impl StackContext<'_> {
     /// Like [`Self::is_compose`], for a rule that changes this project. Without `--compose`, the one warning about the flag names
     /// `subject`: a key or a few words, such as `tmpfs` or `relative binds`, and never a value. Equal subjects appear once.
     pub(crate) fn follows_compose(&self, subject: impl Into<String>) -> bool {
-        self.dialect_differences.follows_compose(self.load_options.dialect, subject)
+        if !self.is_compose() {
+            self.project.dialect_differences.add(subject);
+        }
+        self.is_compose()
     }
 
     /// Prefixes `key` with the stack's name.

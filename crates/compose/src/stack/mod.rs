@@ -122,6 +122,6 @@ impl Project {
             let section = self.tree.get(name).unwrap_or(&Value::Null);
             sections.insert(name, Node::new(name, section).entries()?);
         }
-        Ok(StackContext { namespace, sections, project: self, load_options, dialect_differences: self.dialect_differences.clone() })
+        Ok(StackContext { namespace, sections, project: self, load_options })
     }
 }

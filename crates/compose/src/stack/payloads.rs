@@ -1,9 +1,9 @@
 //! Converts the secrets and configs of a stack, and the references to them.
 
 use super::context::{StackContext, external};
-use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
+use crate::{ComposeError, read_variable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,16 +34,28 @@ pub(super) fn for_stack(context: &StackContext<'_>, kind: PayloadKind) -> Result
             options: node.get("driver_opts").map(|options| options.labels()).transpose()?.unwrap_or_default(),
         };
         let driver = (driver != Driver::default()).then_some(driver);
+        let data = if driver.is_some() { Ok(Vec::new()) } else { data(context, kind, node) };
+        // Such an object often belongs to a disabled profile.
+        if data.is_err() && !is_used(context, kind, key)? && context.follows_compose(format!("unused {} without data", kind.section)) {
+            continue;
+        }
         let template = node.get("template_driver").map(|driver| driver.text()).transpose()?;
         specs.push(PayloadSpec {
             name: context.name_of(key, node)?,
             labels: context.labels(node.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default()),
-            data: if driver.is_some() { Vec::new() } else { data(context, kind, node)? }.into(),
+            data: data?.into(),
             driver,
             templating: template.filter(|name| !name.is_empty()).map(|name| Driver { name, ..Driver::default() }),
         });
     }
     Ok(specs)
+}
+
+fn is_used(context: &StackContext<'_>, kind: PayloadKind, key: &str) -> Result<bool> {
+    let services = context.section("services");
+    let references = || services.values().filter_map(|service| service.value[kind.section].as_sequence()).flatten();
+    context.load_options.budget.charge(|| services.len() + references().count())?;
+    Ok(references().any(|reference| reference["source"] == key))
 }
 
 pub(super) fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_>) -> Result<Vec<u8>> {
@@ -58,8 +70,10 @@ pub(super) fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_
         return Err(node.invalid(format!("{} must have a file, content, environment or external", kind.word)));
     };
     let name = variable.text()?;
-    let value =
-        (context.load_options.variables)(&name).ok_or_else(|| variable.invalid(format!("environment variable {name:?} is not set")))?;
+    let value = context
+        .project
+        .payload_variable(&variable, context.load_options)?
+        .ok_or_else(|| variable.invalid(format!("environment variable {name:?} is not set")))?;
     Ok(value.into_bytes())
 }
 
@@ -68,6 +82,11 @@ pub(super) fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_
 pub enum SecretSource {
     File(PathBuf),
     Variable(String),
+    /// The arguments of [`read_variable`].
+    DotEnv {
+        name: String,
+        dir: PathBuf,
+    },
 }
 
 pub(super) fn secret_sources(context: &StackContext<'_>) -> Result<BTreeMap<String, SecretSource>> {
@@ -76,6 +95,17 @@ pub(super) fn secret_sources(context: &StackContext<'_>) -> Result<BTreeMap<Stri
         let source = match ["driver", "file", "content", "environment"].map(|key| node.get(key)) {
             _ if external(node)?.is_some() => continue,
             [None, Some(file), ..] => SecretSource::File(context.project.path(&file.text()?)),
+            [None, None, None, Some(variable)] if context.is_compose() => {
+                let name = variable.text()?;
+                let dir = context.project.dir.clone();
+                // The value may come from the `.env` of an included project.
+                if read_variable(&name, &dir, context.load_options).ok()
+                    != Some(context.project.payload_variable(&variable, context.load_options)?)
+                {
+                    continue;
+                }
+                SecretSource::DotEnv { name, dir }
+            }
             [None, None, None, Some(variable)] => SecretSource::Variable(variable.text()?),
             _ => continue,
         };

@@ -21,6 +21,9 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_mi
     labels.insert(IMAGE_LABEL.to_owned(), image);
     let (ports, bound_ports) = super::ports::for_service(context, node)?;
     super::ports::add_bound_ports(node, bound_ports, &mut labels)?;
+    if context.is_compose() {
+        swarm_types::deploy::add_compose_labels(&mut labels);
+    }
     let policy = |key: &str| deploy.as_ref().and_then(|deploy| deploy.get(key)).map(|node| deploy::policy(&node)).transpose();
     let default_restart = is_migration.then(|| RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
     Ok(ServiceSpec {

@@ -180,7 +180,11 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     }
     warnings.extend(restart_warnings(context)?);
     warnings.extend(external_name_warnings(context)?);
-    warnings.extend(context.dialect_differences.warning());
+    let other_name = context.project.name.as_ref().filter(|name| !["", name.as_str()].contains(&context.namespace));
+    warnings.extend(other_name.filter(|_| context.project.is_name_declared).map(|name| {
+        format!("name: new objects get the name of the stack {} as their prefix, not that of the project {name}", context.namespace)
+    }));
+    warnings.extend(context.project.dialect_differences.warning());
     Ok(warnings)
 }
 

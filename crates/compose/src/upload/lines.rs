@@ -72,7 +72,7 @@ impl LineIndex {
             }
             ComposeError::Yaml { file, line, .. } if file == FILE_NAME => *line,
             ComposeError::Yaml { file, .. } => self.find_file(Path::new(file)),
-            ComposeError::Unreadable { path, .. } => self.find_file(path),
+            ComposeError::Unreadable { path, .. } | ComposeError::EnvFile { path, .. } => self.find_file(path),
             ComposeError::Version { .. } | ComposeError::VersionMismatch { .. } => self.find_path("version"),
             ComposeError::Interpolation { path, .. } | ComposeError::Required { path, .. } | ComposeError::Invalid { path, .. } => {
                 self.find_path(path)

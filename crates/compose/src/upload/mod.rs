@@ -5,8 +5,9 @@ mod lines;
 use crate::budget::{Budget, VALUE_COST, port_ranges_cost, text_cost};
 use crate::error::Result;
 use crate::node::Node;
+use crate::options::FILE_NOT_SENT;
 use crate::stack::context::external;
-use crate::{ComposeError, LoadOptions, Project, Source, Stack, clean_path, load};
+use crate::{ComposeError, Dialect, LoadOptions, Project, Source, Stack, clean_path, load};
 use lines::LineIndex;
 use serde_norway::Value;
 use std::cell::Cell;
@@ -26,6 +27,7 @@ const DIAGNOSTICS_MAX: usize = 200;
 /// A request, and what its conversion may ask the cluster.
 pub struct Upload<'a> {
     pub stack: &'a str,
+    pub dialect: Dialect,
     pub request: &'a ConvertRequest,
     /// See [`Project::host_options`].
     pub host_options: &'a [swarm_types::host_access::HostOption],
@@ -80,7 +82,7 @@ impl Upload<'_> {
         let pay = |cost: &dyn Fn() -> usize| budget.charge(|| VALUE_COST).and_then(|()| budget.charge(cost));
         let read = |path: &Path| {
             let file = (path.as_os_str().len() <= PATH_BYTES_MAX).then(|| files.get(&file_key(path))).flatten();
-            let data = file.ok_or("the file was not sent with the stack file")?;
+            let data = file.ok_or(FILE_NOT_SENT)?;
             pay(&|| data.len() + data.split(|byte| *byte == b'\n').count() * VALUE_COST).map_err(|error| error.to_string())?;
             Ok(data.to_vec())
         };
@@ -88,9 +90,16 @@ impl Upload<'_> {
         let profiles = variables.get("COMPOSE_PROFILES").into_iter().flat_map(|list| list.split(','));
         let profiles: Vec<_> = profiles.map(|name| budget.charge(|| COST_MAX / 1000).map(|()| name.to_owned())).collect::<Result<_>>()?;
         let options =
-            LoadOptions { dialect: Default::default(), variables: &lookup, read: &read, interpolate: true, profiles: &profiles, budget };
+            LoadOptions { dialect: self.dialect, variables: &lookup, read: &read, interpolate: true, profiles: &profiles, budget };
         let source = Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.clone() };
         let mut project = load(&[source], &options).map_err(|failure| failure.error)?;
+        // The managers store the text of a stack, and not the `.env` with which it was deployed.
+        if !project.missing_variables.is_empty() && !files.contains_key(&file_key(Path::new(".env"))) {
+            let names = Vec::from_iter(project.missing_variables.iter().cloned()).join(", ");
+            project
+                .warnings
+                .push(format!("no .env was sent with the stack file, so these variables are unset or get their defaults: {names}"));
+        }
         let services = Node::new("services", project.tree.get("services").unwrap_or(&Value::Null));
         budget.charge(|| port_ranges_cost(services.value))?;
         reject_relative_binds(&services)?;
@@ -111,7 +120,7 @@ impl Upload<'_> {
             for (key, node) in context.section(section) {
                 let missing = match (node.get("file"), node.get("content"), node.get("environment")) {
                     (Some(file), ..) if (options.read)(&project.path(&file.text()?)).is_err() => "file",
-                    (None, None, Some(name)) if (options.variables)(&name.text()?).is_none() => "environment",
+                    (None, None, Some(name)) if project.payload_variable(&name, options)?.is_none() => "environment",
                     _ => continue,
                 };
                 if external(node)?.is_none() && (self.is_stored)(kind, &context.name_of(key, node)?) {

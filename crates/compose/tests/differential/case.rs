@@ -39,7 +39,7 @@ impl Case {
             LoadOptions { dialect: Default::default(), variables, read, interpolate: true, profiles: &[], budget: Default::default() };
         let project = load(&self.sources, &options).map_err(|error| error.to_string())?;
         let text = project.to_yaml(&options).map_err(|error| error.to_string())?;
-        Ok((parse_fields(&self.hide_dir(&text).replace("$$", "$")), project.warnings.iter().map(|text| self.hide_dir(text)).collect()))
+        Ok((parse_fields(&self.hide_dir(&text).replace("$$", "$")), project.warnings().iter().map(|text| self.hide_dir(text)).collect()))
     }
 
     pub(crate) fn hide_dir(&self, text: &str) -> String {

@@ -15,8 +15,9 @@ use crate::api::{
 use http::StatusCode;
 use std::time::Duration;
 use swarm_access::{View, stack_host_access};
-use swarm_compose::Upload;
+use swarm_compose::{Dialect, Upload};
 use swarm_routing::check_route_labels;
+use swarm_summary::stacks::is_compose_stack;
 use swarm_types::{
     ServiceSpec,
     access::stack_of,
@@ -49,6 +50,7 @@ fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertRes
     let deadline = Instant::now() + CONVERSION_TIMEOUT;
     let upload = Upload {
         stack: name,
+        dialect: Dialect::from_flag(is_compose_stack(state, name)),
         request,
         host_options: &stack_host_access(view, name).options,
         is_stored: &is_stored,

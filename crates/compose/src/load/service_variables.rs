@@ -1,0 +1,65 @@
+//! Completes the environment and the build arguments of the merged services by Compose's rules.
+
+use super::dot_env::{DotEnv, copy_value};
+use super::variables::VariableScope;
+use super::warnings::LoadWarnings;
+use crate::error::Result;
+use crate::node::{Node, scalar};
+use crate::stack::environment::{self, EnvFile};
+use serde_norway::{Mapping, Value};
+use std::path::Path;
+
+/// Gives the bare keys their values.
+pub(super) fn fill_bare_keys(tree: &mut Mapping, scope: &VariableScope<'_>) {
+    let fill = |pairs: Option<&mut Value>| {
+        for (key, value) in pairs.and_then(Value::as_mapping_mut).into_iter().flatten().filter(|(_, value)| value.is_null()) {
+            *value = key.as_str().and_then(|name| scope.lookup(name)).map_or(Value::Null, Value::from);
+        }
+    };
+    for (_, service) in services(tree).filter(|_| scope.is_compose() && scope.options.interpolate) {
+        fill(service.get_mut("environment"));
+        fill(service.get_mut("build").and_then(|build| build.get_mut("args")));
+    }
+}
+
+/// Moves the variables of each `env_file` to `environment`. Without `--compose`, it only reports the files that would differ.
+pub(super) fn inline_env_files(tree: &mut Mapping, dir: &Path, scope: &VariableScope<'_>, warnings: &mut LoadWarnings) -> Result<()> {
+    for (name, service) in services(tree).filter(|(_, service)| scope.options.interpolate && !service["env_file"].is_null()) {
+        let node = Node::new(format!("services.{}", scalar(name).unwrap_or_default()), service);
+        let files = environment::read_files(dir, scope.options, &node)?;
+        let parsed = parse_files(&files, &service["environment"], scope);
+        if !scope.is_compose() {
+            let raw = environment::parse_raw(&files, scope.options.variables);
+            if parsed.ok().map(|parsed| parsed.values) != raw.ok() {
+                warnings.dialect_differences.add("quotes, comments or variables in env_file");
+            }
+            continue;
+        }
+        let parsed = parsed?;
+        warnings.unset_variables.extend(parsed.unset_variables);
+        let mut variables = Mapping::from_iter(parsed.values.into_iter().map(|(name, value)| (name.into(), value.into())));
+        variables.extend(service["environment"].as_mapping().cloned().unwrap_or_default());
+        service["environment"] = variables.into();
+        service["env_file"] = Value::Null;
+    }
+    Ok(())
+}
+
+/// A reference in a file can also name a variable of the service's `environment`.
+fn parse_files(files: &[EnvFile], own: &Value, scope: &VariableScope<'_>) -> Result<DotEnv> {
+    let budget = scope.options.budget;
+    let lookup = |name: &str| scope.lookup_as_compose(name).or_else(|| copy_value(own[name].as_str()?, budget));
+    let mut parsed = DotEnv::default();
+    for file in files {
+        if file.is_raw {
+            parsed.values.extend(environment::parse_raw(std::slice::from_ref(file), &lookup)?);
+        } else {
+            parsed.add_file(&file.path, &file.bytes, &lookup, budget)?;
+        }
+    }
+    Ok(parsed)
+}
+
+fn services(tree: &mut Mapping) -> impl Iterator<Item = (&Value, &mut Value)> {
+    tree.get_mut("services").and_then(Value::as_mapping_mut).into_iter().flatten()
+}
