@@ -30,6 +30,7 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     for (legacy, part, key) in [
         ("scale", &deploy, "replicas"),
         ("cpus", &limits, "cpus"),
+        ("cpu_quota", &limits, "cpus"),
         ("mem_limit", &limits, "memory"),
         ("pids_limit", &limits, "pids"),
         ("mem_reservation", &reservations, "memory"),
@@ -90,7 +91,8 @@ pub(super) fn resources(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result
     let cpus = |node: Option<Node<'_>>| node.map_or(Ok(0), |node| nano_cpus(&node));
     let bytes = |node: Option<Node<'_>>| node.map_or(Ok(0), |node| node.bytes());
     let limit = Limits {
-        nano_cpus: cpus(key_or_legacy(limits.as_ref(), service, "cpus", "cpus"))?,
+        nano_cpus: key_or_legacy(limits.as_ref(), service, "cpus", "cpus")
+            .map_or_else(|| quota_as_nano_cpus(service), |node| nano_cpus(&node))?,
         memory_bytes: bytes(key_or_legacy(limits.as_ref(), service, "memory", "mem_limit"))?,
         pids: key_or_legacy(limits.as_ref(), service, "pids", "pids_limit").map_or(Ok(0), |node| node.integer())?,
         generic_resources: Vec::new(),
@@ -124,6 +126,13 @@ fn swap(node: &Node<'_>, memory: i64) -> Result<i64> {
         bytes if bytes >= 0 => Ok(bytes),
         _ => Err(node.invalid("must not be less than the memory limit")),
     }
+}
+
+/// `cpu_quota` and `cpu_period` are in microseconds. A quota below 1 means no limit.
+fn quota_as_nano_cpus(service: &Node<'_>) -> Result<i64> {
+    const KERNEL_PERIOD: i64 = 100_000;
+    let read = |key: &str| service.get(key).map(|node| node.integer::<i64>()).transpose().map(|micros| micros.filter(|micros| *micros > 0));
+    Ok(read("cpu_quota")?.unwrap_or(0).saturating_mul(1_000_000_000) / read("cpu_period")?.unwrap_or(KERNEL_PERIOD))
 }
 
 fn nano_cpus(node: &Node<'_>) -> Result<i64> {

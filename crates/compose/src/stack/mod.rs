@@ -113,6 +113,10 @@ impl Project {
 
     /// Returns the [`Stack::warnings`], also for a project that is not complete enough for a stack.
     pub fn ignored_option_warnings(&self, load_options: &LoadOptions<'_>) -> Result<Vec<String>> {
+        if load_options.dialect == crate::Dialect::Stack && load_options.interpolate {
+            // A conversion records what `--compose` would change, up to its first error.
+            drop(self.stack("s", load_options));
+        }
         unsupported::warnings(&self.context("", load_options)?)
     }
 

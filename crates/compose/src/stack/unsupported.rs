@@ -129,6 +129,10 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("cpuset", "Set resource limits using deploy.resources"),
 ];
 
+/// The forbidden keys of version 2 that `--compose` accepts. The first have an effect, and the others only tune the speed.
+const CPU_LIMIT_KEYS: [&str; 2] = ["cpu_period", "cpu_quota"];
+const IGNORED_CPU_KEYS: [&str; 3] = ["cpu_count", "cpu_shares", "cpuset"];
+
 /// Rejects unknown keys.
 pub(crate) fn check_service_keys(service: &Node<'_>) -> Result<()> {
     let all = [SUPPORTED, IGNORED].concat();
@@ -145,7 +149,12 @@ pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
             return Err(ComposeError::Image { service: key.clone(), reason: "no image specified".into() });
         }
     }
-    let keys = explain(context, FORBIDDEN);
+    let is_accepted = |key: &str| {
+        (CPU_LIMIT_KEYS.contains(&key) || IGNORED_CPU_KEYS.contains(&key))
+            && context.section("services").values().any(|service| service.get(key).is_some())
+            && context.follows_compose(key)
+    };
+    let keys = explain(context, &Vec::from_iter(FORBIDDEN.iter().copied().filter(|(key, _)| !is_accepted(key))));
     if keys.is_empty() { Ok(()) } else { Err(ComposeError::Forbidden { keys }) }
 }
 
@@ -156,7 +165,9 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     ignored.extend(host_keys);
     ignored.extend(super::networks::ignored_options(context)?);
     for service in context.section("services").values() {
-        ignored.extend(IGNORED.iter().filter(|key| has_unconverted(context, service, key)).map(|key| (*key).to_owned()));
+        ignored.extend(
+            IGNORED.iter().chain(&IGNORED_CPU_KEYS).filter(|key| has_unconverted(context, service, key)).map(|key| (*key).to_owned()),
+        );
         ignored.extend(super::networks::ignored_keys(service)?);
         ignored.extend(super::deploy::ignored_keys(service)?);
         ignored.extend(super::mounts::ignored_keys(service)?);
