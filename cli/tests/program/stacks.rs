@@ -185,3 +185,42 @@ fn an_ignored_dot_env_is_named_also_before_an_error() {
         assert!(error.contains("With --compose, these would differ: SHOP_TAG from") && !error.contains("hidden"), "{error}");
     }
 }
+
+#[test]
+fn a_compose_project_is_found_and_read_until_the_flag_is_false() {
+    let daemon = FakeDaemon::new(|request: &Request| match request.route.as_str() {
+        "GET /swarm/stacks/old" => Some((200, json!({"Name": "old", "Services": 1, "Usage": {}, "Compose": true}).to_string())),
+        "GET /services" => Some((200, "[]".to_owned())),
+        route => route.starts_with("POST ").then(|| (200, "{}".to_owned())),
+    });
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("writing succeeds");
+    write("compose.yaml", "services: {a: {image: x, environment: ['PW=${PW:-changeme}']}}");
+    write("compose.override.yml", "{services: {a: {environment: [B=b]}}, secrets: {key: {environment: PW}}}");
+    write(".env", "PW=secret");
+    std::fs::create_dir(dir.path().join("below")).expect("writing succeeds");
+    let run = |line: &str| {
+        CliOutput::from_process(
+            &daemon.command(&format!("stack {line}")).current_dir(dir.path().join("below")).output().expect("it starts"),
+        )
+    };
+    for (line, expected) in [
+        ("deploy -d --compose new", json!(["B=b", "PW=secret"])),
+        ("deploy -d -c ../compose.yaml new", json!(["PW=changeme"])),
+        ("deploy -d -c ../compose.yaml old", json!(["PW=secret"])),
+        ("deploy -d --compose=false -c ../compose.yaml old", json!(["PW=changeme"])),
+        ("plan --out saved old", json!(["B=b", "PW=secret"])),
+        ("deploy -d --plan saved old", json!(["B=b", "PW=secret"])),
+    ] {
+        let output = run(line);
+        assert_eq!(output.code, 0, "{line}: {output:?}");
+        assert_eq!(last_body(&daemon)["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"], expected, "{line}");
+    }
+    assert_eq!(last_body(&daemon)["Stack"]["Secrets"][0]["Data"], "c2VjcmV0");
+    assert!(run("config --compose").out.contains("PW: secret"));
+
+    // A link to itself is unreadable also for root.
+    std::os::unix::fs::symlink(".env", dir.path().join("below/.env")).expect("writing succeeds");
+    let output = run("deploy -d old");
+    assert!(output.code == 1 && output.err.contains("below/.env"), "{output:?}");
+}

@@ -159,7 +159,8 @@ fn a_stack_contains_the_objects_that_its_services_use() {
     assert_eq!(config.templating.as_ref().map(|driver| driver.name.as_str()), Some("golang"));
     let job = stack.spec.services.iter().find(|service| service.spec.name == "s_job").expect("job");
     assert!(serde_json_of(&job.spec.mode).contains(r#"{"ReplicatedJob":{"MaxConcurrent":2,"TotalCompletions":2}}"#));
-    assert!(stack.warnings.is_empty(), "{:?}", stack.warnings);
+    let differences = "would differ: quotes, comments or variables in env_file; relative binds; the nodes of volumes and binds";
+    assert!(matches!(&stack.warnings[..], [only] if only.ends_with(differences)), "{:?}", stack.warnings);
 }
 
 #[test]
@@ -442,7 +443,7 @@ fn unquoted_numbers_get_dockers_text_also_after_rendering() {
 fn an_unknown_mount_option_is_only_reported() {
     let with_mount =
         |mount: &str| stack(&format!("services: {{a: {{image: x, volumes: ['{mount}']}}}}\nvolumes: {{data: }}")).expect("valid");
-    assert_eq!(with_mount("data:/x:/y").warnings, ["Ignoring unsupported options: volumes./y\n"]);
+    assert_eq!(with_mount("data:/x:/y").warnings[0], "Ignoring unsupported options: volumes./y\n");
     for mount in ["data:/x:/y", "data:/x:ro,rw"] {
         assert_eq!(with_mount(mount).spec.services[0].spec, with_mount("data:/x").spec.services[0].spec);
     }

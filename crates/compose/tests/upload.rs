@@ -1,10 +1,14 @@
 //! Converts stack files as a manager does for its clients.
 
-use swarm_compose::{Stack, Upload};
+use swarm_compose::{Dialect, Stack, Upload};
 use swarm_types::deploy::{ConvertRequest, Diagnostic};
 
 /// The stack `shop` has the secret and the config `shop_stored`.
 fn convert(text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (Option<Stack>, Vec<Diagnostic>) {
+    convert_as(Dialect::Stack, text, files, variables)
+}
+
+fn convert_as(dialect: Dialect, text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (Option<Stack>, Vec<Diagnostic>) {
     let request = ConvertRequest {
         text: text.to_owned(),
         files: files.iter().map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec().into())).collect(),
@@ -13,7 +17,7 @@ fn convert(text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (O
     Upload {
         host_options: swarm_types::host_access::HostOption::ALL,
         stack: "shop",
-        dialect: Default::default(),
+        dialect,
         request: &request,
         is_stored: &|_, name| name == "shop_stored",
         find_service: &|_| None,
@@ -132,4 +136,38 @@ fn hundreds_of_services_are_within_the_budget() {
     let service = |index| format!("  s{index}:\n    image: web\n    command: [serve, --all]\n    environment:\n{variables}");
     let (stack, diagnostics) = convert(&format!("services:\n{}", String::from_iter((0..400).map(service))), &[], &[]);
     assert_eq!((stack.map(|stack| stack.spec.services.len()), diagnostics), (Some(400), Vec::new()));
+}
+
+#[test]
+fn the_variables_of_an_env_file_cannot_multiply_without_a_limit() {
+    let doubling = format!("A=a b\n{}", "A=$A$A\n".repeat(20));
+    for (file, rest) in [(".env", "    user: $A"), ("a.env", "    env_file: a.env")] {
+        for dialect in [Dialect::Stack, Dialect::Compose] {
+            assert!(error_of(convert_as(dialect, &format!("{WEB}{rest}"), &[(file, &doubling)], &[])).contains("too complex"));
+        }
+    }
+}
+
+#[test]
+fn a_file_of_version_2_gets_its_limits_and_names_the_rest() {
+    let text = "{version: '2.4', name: old, services: {a: {image: a, mem_limit: 1g, cpu_quota: 50000, cpu_shares: 73}}}";
+    let (stack, diagnostics) = convert_as(Dialect::Compose, text, &[], &[]);
+    let limits = stack.unwrap().spec.services.remove(0).spec.task_template.resources.unwrap().limits.unwrap();
+    assert_eq!((limits.memory_bytes, limits.nano_cpus), (1 << 30, 500_000_000));
+    assert_eq!(diagnostics[0].message, "Ignoring unsupported option cpu_shares");
+    assert!(diagnostics[1].message.ends_with("not that of the project old"), "{diagnostics:?}");
+}
+
+#[test]
+fn each_secret_reads_the_dot_env_of_its_project_and_an_unused_one_needs_no_data() {
+    let text = "{include: [a/c.yml, b/c.yml], secrets: {unused: {file: missing}}}";
+    let files = [
+        ("a/c.yml", "{services: {a: {image: a, secrets: [a]}}, secrets: {a: {environment: PW}}}"),
+        ("b/c.yml", "secrets: {b: {environment: PW}}"),
+        ("b/.env", "PW=2"),
+        ("a/.env", "PW=1"),
+    ];
+    let secrets = convert_as(Dialect::Compose, text, &files, &[]).0.unwrap().spec.secrets;
+    assert_eq!(Vec::from_iter(secrets.iter().map(|secret| secret.data.bytes())), [b"1", b"2"]);
+    assert!(error_of(convert_as(Dialect::Compose, text, &files[..3], &[])).contains("\"PW\" is not set"));
 }

@@ -42,7 +42,7 @@ fn scalar_text(path: &[&str], value: &Value) -> Option<String> {
         ([.., "labels" | "sysctls" | "options", _], "null") => Some(String::new()),
         ([_, _, .., "environment" | "labels" | "sysctls" | "options" | "args", _], _) => Some(text),
         (_, "" | "null" | "false" | "ingress" | "tcp" | "Dockerfile") => None,
-        ([_, key, "name"], name) if name == format!("project_{key}") => None,
+        ([_, key, "name"], name) if name.ends_with(&format!("_{key}")) => None,
         ([.., "secrets" | "configs", "mode"], _) => Some(value.as_u64().map_or(text, |mode| format!("0{mode:o}"))),
         ([.., "extra_hosts"], _) => Some(text.replace('=', ":")),
         _ => Some(text),

@@ -6,6 +6,7 @@
 use crate::case::Case;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use std::collections::BTreeSet;
+use swarm_compose::Dialect;
 
 /// Each option has its alternatives between `|`. [`Generator::fill`] replaces the words between `%`.
 const OPTIONS: &[(&str, &str)] = &[
@@ -42,13 +43,22 @@ const OBJECTS: [&str; 4] = [
 const TEXTS: &str = "|a|b|c d|$A|${A}x|$U|$$A|${U:-d}|${EMPTY:-d}|${EMPTY-d}|${A:?e}|${U:-p$$w}|${U:-${A}}|${U-$A}|${U:-a$}|${A:?a-b}";
 const PLAIN_SCALARS: &str = "null|null|1|1.10|022|0x1F|1e3|1_000|yes|1:30";
 
-/// An even seed merges files for both tools. An odd one uses `include` and `extends`.
+/// Only `--compose` gives these texts a value.
+const COMPOSE_TEXTS: &str = "$D|${D:-d}|${E-e}|${INNER:-none}|$COMPOSE_PROJECT_NAME|a$ $1|${A:-{a}b}";
+/// The parts of a value in an env file.
+const ENV_WORDS: &str = r"a|b c| |#|x #d|$A|${B}|$C|$D|${E:-e}|$U|$$|$ |\n|\\|\$A|\z|\0101|é|=|:";
+
+/// An even seed merges files, and an odd one uses `include` and `extends`. Every second pair has `--compose`.
 pub(crate) fn generate(seed: u64) -> Case {
+    let has_flag = seed % 4 >= 2;
+    let is_for_compose = has_flag || seed % 2 == 1;
     let mut generator =
-        Generator { random: StdRng::seed_from_u64(seed), is_for_compose: seed % 2 == 1, anchors: BTreeSet::new(), used: BTreeSet::new() };
+        Generator { random: StdRng::seed_from_u64(seed), has_flag, is_for_compose, anchors: BTreeSet::new(), used: BTreeSet::new() };
     let mut files = Vec::new();
-    if generator.is_for_compose {
+    if seed % 2 == 1 {
         let include = "include: [s/c.yml]|include: [s/c.yml, t/d.yml]|include: [{path: [s/c.yml, t/d.yml]}]|include: ['${U:-s}/c.yml']";
+        let options = "|include: [{path: s/c.yml, env_file: t/.env}]|include: [{path: s/c.yml, project_directory: t}]";
+        let include = &format!("{include}{}", if has_flag { options } else { "" });
         let of_base = "|{file: ../t/base.yml, service: p}|{file: /DIR/t/base.yml, service: q}";
         files.push(("1.yml", generator.file(include, &[("a", "|{file: t/base.yml, service: q}"), ("b", "a|c|{service: a}"), ("d", "")])));
         files.push(("s/c.yml", generator.file("||include: [../t/f.yml]", &[("c", of_base), ("d", "|c")])));
@@ -57,18 +67,26 @@ pub(crate) fn generate(seed: u64) -> Case {
         // Only Compose notices that two spellings of a path name one `env_file`, so this file has its own.
         files.push(("t/base.yml", generator.file("", &[("p", ""), ("q", "p")]).replace(".env", ".base")));
     } else {
+        let heads = if has_flag { "|version: '2.4'|version: '3'|name: shop|name: My.$A" } else { "" };
         for name in ["1.yml", "s/2.yml", "3.yml"].into_iter().take(generator.random.random_range(1..=3)) {
-            files.push((name, generator.file("", &[("a", ""), ("b", ""), ("c", "")])));
+            files.push((name, generator.file(heads, &[("a", ""), ("b", ""), ("c", "")])));
         }
     }
     for name in ["a.env", "b.env", "s/a.env", "s/b.env", "t/a.env", "t/b.env", "t/a.base", "t/b.base"] {
-        files.push((name, format!("{}\nC={name}", generator.pick("A|A=|A=file|B=file|B="))));
+        let lines = if has_flag { generator.env_file("A|B|D|F|g.h") } else { generator.pick("A|A=|A=file|B=file|B=").to_owned() };
+        files.push((name, format!("{lines}\nC={name}")));
     }
-    Case::new(files)
+    if has_flag {
+        files.extend(
+            [(".env", "A|B|D|E"), ("s/.env", "D|E|INNER"), ("t/.env", "E|INNER")].map(|(name, keys)| (name, generator.env_file(keys))),
+        );
+    }
+    Case::new(Dialect::from_flag(has_flag), files)
 }
 
 struct Generator {
     random: StdRng,
+    has_flag: bool,
     is_for_compose: bool,
     /// The anchors that the current file has defined.
     anchors: BTreeSet<&'static str>,
@@ -91,6 +109,16 @@ impl Generator {
         text + &OBJECTS.map(|alternatives| self.fill(alternatives)).join("\n")
     }
 
+    fn env_file(&mut self, keys: &str) -> String {
+        let mut text = String::new();
+        for _ in 0..4 {
+            let value = String::from_iter((0..self.random.random_range(0..4)).map(|_| self.pick(ENV_WORDS)));
+            let assignment = self.pick("|=%|=%| = %|: %|='%'|=\"%\"|=\"%\n\\\"'\" # c|= '%\\'\"' #c|=a\"%'").replace('%', &value);
+            text.extend([self.pick("||export |  |# it's\n"), self.pick(keys), assignment.as_str(), self.pick("\n|\n\n|\r\n")]);
+        }
+        text
+    }
+
     fn options(&mut self, chance: f64, tag_chance: f64) -> String {
         let mut text = "    image: x\n".to_owned();
         for (key, alternatives) in OPTIONS.iter().chain(self.is_for_compose.then_some(&BUILD)) {
@@ -109,6 +137,7 @@ impl Generator {
     fn fill(&mut self, alternatives: &str) -> String {
         let parts = self.pick(alternatives).split('%').map(|part| match part {
             "PAIRS" => self.pairs(),
+            "TEXT" if self.has_flag && self.random.random_bool(0.4) => self.pick(COMPOSE_TEXTS).to_owned(),
             "TEXT" if self.is_for_compose && self.random.random_bool(0.1) => self.pick("${A:+b}|${U+b}|${U:-${EMPTY:-c}}").to_owned(),
             "TEXT" => self.pick(TEXTS).to_owned(),
             "PLAIN" => self.pick(PLAIN_SCALARS).to_owned(),

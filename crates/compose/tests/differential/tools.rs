@@ -5,6 +5,7 @@ use crate::fields::{Fields, parse_fields};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+use swarm_compose::Dialect;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Tool {
@@ -14,7 +15,8 @@ pub(crate) enum Tool {
 
 /// Returns the tool that served as the reference, or `None` if both reject the files. The error lists the differences.
 pub(crate) fn compare(case: &Case) -> Result<Option<Tool>, String> {
-    let stack = Tool::DockerStack.run(case);
+    check_flag_is_named(case)?;
+    let stack = if case.dialect == Dialect::Stack { Tool::DockerStack.run(case) } else { Err(String::new()) };
     let compose = Tool::Compose.run(case);
     let (tool, reference) = match (&stack, &compose) {
         (Ok(fields), _) => (Tool::DockerStack, fields),
@@ -24,7 +26,7 @@ pub(crate) fn compare(case: &Case) -> Result<Option<Tool>, String> {
             return Ok(None);
         }
     };
-    let (own, warnings) = case.load()?;
+    let (own, warnings) = case.load(case.dialect)?;
     let warned = Vec::from_iter(
         warnings.iter().filter_map(|warning| Some(warning.split_once(": `docker stack`")?.0.replace("env_file", "environment"))),
     );
@@ -41,13 +43,20 @@ pub(crate) fn compare(case: &Case) -> Result<Option<Tool>, String> {
     if differences.is_empty() { Ok(Some(tool)) } else { Err(differences) }
 }
 
+/// If `--compose` changes the result, exactly one warning names the flag. The check needs no tool.
+pub(crate) fn check_flag_is_named(case: &Case) -> Result<(), String> {
+    let (Ok((without, warnings)), Ok((with, _))) = (case.load(Dialect::Stack), case.load(Dialect::Compose)) else { return Ok(()) };
+    let count = warnings.iter().filter(|warning| warning.contains("--compose")).count();
+    if without == with || count == 1 || case.sources.is_empty() { Ok(()) } else { Err(format!("{count} warnings name --compose")) }
+}
+
 impl Tool {
     fn run(self, case: &Case) -> Result<Fields, String> {
         let dir = std::env::var("SWARM_COMPOSE_TOOLS").expect("SWARM_COMPOSE_TOOLS names the folder of the tools");
         let files = |flag: &str| String::from_iter(case.sources.iter().map(|source| format!(" {flag} {}", source.name)));
         let (program, arguments) = match self {
             Self::DockerStack => ("docker", format!("stack config{}", files("-c"))),
-            Self::Compose => ("docker-compose", format!("-p project --all-resources{} config", files("-f"))),
+            Self::Compose => ("docker-compose", format!("--all-resources{} config", files("-f"))),
         };
         let mut command = Command::new(Path::new(&dir).join(program));
         let output = command
@@ -55,7 +64,7 @@ impl Tool {
             .current_dir(&case.dir)
             .env_clear()
             .envs(SHELL)
-            .env("COMPOSE_DISABLE_ENV_FILE", "1")
+            .env("COMPOSE_DISABLE_ENV_FILE", (case.dialect == Dialect::Stack).to_string())
             .output()
             .expect("the tool starts");
         if !output.status.success() {

@@ -13,7 +13,7 @@ pub(super) mod revisions;
 pub(super) mod schedules;
 pub(super) mod service_spec;
 pub(super) mod tasks;
-mod templates;
+pub(super) mod templates;
 
 use super::{networks, routes::admission::route_warnings};
 use crate::api::{

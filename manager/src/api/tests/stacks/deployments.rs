@@ -1,6 +1,7 @@
 //! Tests deployments, rollbacks and removals. No planner runs, so a service is ready only without replicas or with a task from the test.
 
 mod bound_ports;
+mod compose_flag;
 mod user_data;
 
 use super::*;
