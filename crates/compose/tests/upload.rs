@@ -171,3 +171,10 @@ fn each_secret_reads_the_dot_env_of_its_project_and_an_unused_one_needs_no_data(
     assert_eq!(Vec::from_iter(secrets.iter().map(|secret| secret.data.bytes())), [b"1", b"2"]);
     assert!(error_of(convert_as(Dialect::Compose, text, &files[..3], &[])).contains("\"PW\" is not set"));
 }
+
+#[test]
+fn a_compose_file_can_clear_the_entrypoint_and_disable_a_test() {
+    let text = format!("{WEB}    entrypoint: []\n    healthcheck: {{test: a, disable: true}}");
+    let spec = convert_as(Dialect::Compose, &text, &[], &[]).0.unwrap().spec.services.remove(0).spec.task_template.container_spec.unwrap();
+    assert_eq!([spec.command, spec.healthcheck.unwrap().test], [[""], ["NONE"]]);
+}

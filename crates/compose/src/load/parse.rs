@@ -7,7 +7,8 @@ use super::warnings::LoadWarnings;
 use crate::budget::{port_ranges_cost, scan_cost};
 use crate::error::{IGNORING_UNSUPPORTED, Result};
 use crate::node::{Node, scalar};
-use crate::{ComposeError, decode};
+use crate::words::{split_words, split_words_as};
+use crate::{ComposeError, Dialect, decode};
 use serde_norway::{Mapping, Value};
 
 /// The newest schema version, and the default.
@@ -68,6 +69,7 @@ pub(super) fn parse(file: &str, text: &str, scope: &VariableScope<'_>, warnings:
         scope.interpolate(section, &mut part, warnings)?;
         if section == "services" {
             budget.charge(|| port_ranges_cost(&part))?;
+            split_commands(&mut part, scope, warnings)?;
             normalize::services(&mut part, scope.options.interpolate)?;
         } else {
             normalize::objects(section, &mut part)?;
@@ -82,6 +84,23 @@ pub(super) fn parse(file: &str, text: &str, scope: &VariableScope<'_>, warnings:
     messages.extend(has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")));
     messages.extend((!ignored.is_empty()).then(|| format!("{IGNORING_UNSUPPORTED} top-level options in {file}: {}", ignored.join(", "))));
     Ok(Document { version, tree, resets: resets.into() })
+}
+
+/// Splits the commands as Compose does. Without `--compose`, it only reports those that would differ.
+fn split_commands(services: &mut Value, scope: &VariableScope<'_>, warnings: &LoadWarnings) -> Result<()> {
+    for (name, service) in services.as_mapping_mut().into_iter().flatten() {
+        for key in ["command", "entrypoint"] {
+            let Some(text) = service[key].as_str() else { continue };
+            let path = format!("services.{}.{key}", scalar(name).unwrap_or_default());
+            let words = split_words_as(Dialect::Compose, text);
+            if scope.is_compose() {
+                service[key] = words.ok_or_else(|| ComposeError::invalid(&path, "invalid command line string"))?.into();
+            } else if words != split_words(text) {
+                warnings.dialect_differences.add(format!("the words of {path}"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Applies YAML merge keys (`<<`). A map's own keys win, then the keys of earlier merged maps.

@@ -20,10 +20,15 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Re
         hosts.push(format!("{ip} {name}"));
     }
     let labels = node.get("labels").map_or_else(|| Ok(BTreeMap::new()), |labels| labels.labels())?;
+    let mut command = texts("entrypoint")?;
+    if command.is_empty() && node.get("entrypoint").is_some() && context.follows_compose("an empty entrypoint") {
+        // The engine then drops the entrypoint of the image.
+        command.push(String::new());
+    }
     Ok(ContainerSpec {
         image: super::build::image_name(context, key, node)?,
         labels: context.labels(labels),
-        command: texts("entrypoint")?,
+        command,
         args: texts("command")?,
         hostname: text("hostname")?,
         env: environment::for_service(context, node)?,
@@ -38,7 +43,7 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Re
         open_stdin: boolean("stdin_open")?.unwrap_or_default(),
         read_only: boolean("read_only")?.unwrap_or_default(),
         mounts: mounts::for_service(context, key, node)?,
-        healthcheck: node.get("healthcheck").map(|node| health(&node)).transpose()?,
+        healthcheck: node.get("healthcheck").map(|node| health(context, &node)).transpose()?,
         hosts,
         dns_config: dns(texts("dns")?, texts("dns_search")?, texts("dns_opt")?),
         secrets: payloads::secrets(context, key, node)?,
@@ -58,11 +63,11 @@ fn dns(nameservers: Vec<String>, search: Vec<String>, options: Vec<String>) -> O
 }
 
 /// `disable` maps to the test `NONE`.
-pub(super) fn health(node: &Node<'_>) -> Result<HealthConfig> {
+pub(super) fn health(context: &StackContext<'_>, node: &Node<'_>) -> Result<HealthConfig> {
     node.check_keys(&["disable", "interval", "retries", "test", "timeout", "start_period", "start_interval"])?;
     let test = node.get("test").map_or_else(|| Ok(Vec::new()), |test| test.texts())?;
     if node.get("disable").map(|node| node.boolean()).transpose()?.unwrap_or_default() {
-        if !test.is_empty() {
+        if !test.is_empty() && !context.follows_compose("a disabled healthcheck with a test") {
             return Err(node.invalid("test and disable can't be set at the same time"));
         }
         return Ok(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });

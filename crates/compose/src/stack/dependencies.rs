@@ -33,7 +33,7 @@ impl<'a> DependencyGraph<'a> {
                 let entry = DependencyEntry::parse(other, node)?;
                 if let Some(awaited) = context.object("services", &entry.key) {
                     context.load_options.budget.charge(|| crate::budget::copy_cost(&awaited.value["healthcheck"]))?;
-                    entry.check_condition(awaited)?;
+                    entry.check_condition(context, awaited)?;
                     entries.push(entry);
                 } else if entry.is_required && !entry.node.is_null() {
                     // The short form gets only a warning, because `docker stack deploy` accepts any name there.
@@ -97,9 +97,9 @@ impl<'a> DependencyEntry<'a> {
         Ok(Self { key, condition: condition.transpose()?.unwrap_or_default(), is_required, node })
     }
 
-    fn check_condition(&self, awaited: &Node<'_>) -> Result<()> {
+    fn check_condition(&self, context: &StackContext<'_>, awaited: &Node<'_>) -> Result<()> {
         let mode = awaited.get("deploy").and_then(|deploy| deploy.get("mode")).map(|mode| mode.text()).transpose()?.unwrap_or_default();
-        let health = awaited.get("healthcheck").map(|node| super::container::health(&node)).transpose()?;
+        let health = awaited.get("healthcheck").map(|node| super::container::health(context, &node)).transpose()?;
         match self.condition {
             DependencyCondition::CompletedSuccessfully if mode == "replicated" || mode == "global" => {
                 Err(self.node.invalid(format!("awaits the completion of a {mode} service: change its mode to {mode}-job")))

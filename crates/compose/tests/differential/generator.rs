@@ -17,7 +17,7 @@ const OPTIONS: &[(&str, &str)] = &[
     ("user", "'%TEXT%'"),
     ("tty", "true|false"),
     ("init", "true|false"),
-    ("command", "a 'b c'|[a, '%TEXT%']|[]"),
+    ("command", "%LINE%|[a, '%TEXT%']|[]"),
     ("entrypoint", "/a|[/b, c]|''"),
     ("dns", "10.0.0.1|[10.0.0.2, 10.0.0.1]|[]"),
     ("cap_add", "[CHOWN]|[KILL, CHOWN]"),
@@ -45,6 +45,7 @@ const PLAIN_SCALARS: &str = "null|null|1|1.10|022|0x1F|1e3|1_000|yes|1:30";
 
 /// Only `--compose` gives these texts a value.
 const COMPOSE_TEXTS: &str = "$D|${D:-d}|${E-e}|${INNER:-none}|$COMPOSE_PROJECT_NAME|a$ $1|${A:-{a}b}";
+const COMMAND_PARTS: &str = r#"b| | |#|\n|\z|\ |"c \t;\""|''d\n&''|""|$$(e f)|`g h`| && | 2>|;"#;
 /// The parts of a value in an env file.
 const ENV_WORDS: &str = r"a|b c| |#|x #d|$A|${B}|$C|$D|${E:-e}|$U|$$|$ |\n|\\|\$A|\z|\0101|é|=|:";
 
@@ -140,6 +141,8 @@ impl Generator {
             "TEXT" if self.has_flag && self.random.random_bool(0.4) => self.pick(COMPOSE_TEXTS).to_owned(),
             "TEXT" if self.is_for_compose && self.random.random_bool(0.1) => self.pick("${A:+b}|${U+b}|${U:-${EMPTY:-c}}").to_owned(),
             "TEXT" => self.pick(TEXTS).to_owned(),
+            "LINE" if self.has_flag => format!("'a {}'", String::from_iter((0..5).map(|_| self.pick(COMMAND_PARTS)))),
+            "LINE" => "a 'b c'".to_owned(),
             "PLAIN" => self.pick(PLAIN_SCALARS).to_owned(),
             _ => part.to_owned(),
         });
