@@ -42,7 +42,7 @@ jobs:
   oldest-rust:
     runs-on: ubuntu-24.04
     # The version is `rust-version` of Cargo.toml.
-    container: rust:1.88-bookworm
+    container: rust:1.91-bookworm
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
