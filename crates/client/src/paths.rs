@@ -106,8 +106,6 @@ pub const LIST_AUDIT_RECORDS: &str = "/swarm/audit";
 pub const LIST_CLUSTER_VOLUMES: &str = "/swarm/volumes";
 /// `GET`: List the versions of configs that services run.
 pub const LIST_CONFIG_VERSIONS: &str = "/swarm/config-versions";
-/// `GET`: List the DNS zones for ACME challenges.
-pub const LIST_DNS_ZONES: &str = "/swarm/dns-zones";
 /// `GET`: List the counted devices of a node.
 pub fn list_node_devices(id: &str) -> String {
     format!("/swarm/nodes/{}/devices", percent_encode(id))

@@ -24,6 +24,9 @@ pub struct Certificate {
     pub ended_orders: Vec<EndedOrder>,
     /// The last failure since the last success.
     pub failure: Option<AcmeFailure>,
+    /// The record that may exist in DNS. It outlasts its order until the provider has confirmed its removal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_record: Option<DnsChallengeRecord>,
 }
 
 impl Certificate {
@@ -40,6 +43,7 @@ impl Certificate {
             order: None,
             ended_orders: Vec::new(),
             failure: None,
+            dns_record: None,
         }
     }
 }
@@ -99,6 +103,16 @@ pub struct AcmeOrder {
 pub enum ChallengeKind {
     Http01,
     TlsAlpn01,
+    Dns01,
+}
+
+/// The TXT record of a challenge DNS-01.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DnsChallengeRecord {
+    pub zone: String,
+    pub name: String,
+    pub value: String,
+    pub removal_error: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,6 +147,9 @@ pub struct AcmeFailure {
     pub addresses: Option<BTreeSet<IpAddr>>,
     /// How often new addresses have reset the back-off.
     pub address_changes: u32,
+    /// The message of the last attempt with DNS-01, which later attempts with other challenges must not hide.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_message: Option<String>,
 }
 
 /// The key is stored before its first use and never changes, so the cluster creates at most one account per directory.

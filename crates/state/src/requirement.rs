@@ -20,6 +20,7 @@ pub enum Feature {
     Setting(&'static str),
     /// An older manager would drop the issuers, and the credential would then exceed them.
     CredentialIssuers,
+    DnsZones,
 }
 
 /// This build must not use the state, because it would ignore or drop a part of it.
@@ -58,9 +59,12 @@ impl Requirement {
             }
             _ => None,
         });
-        let issuers = batch.changes.iter().filter_map(|change| match change {
+        let fields = batch.changes.iter().filter_map(|change| match change {
             Change::Put { object: Object::User(user), .. } if user.api.credentials.iter().any(|it| !it.origin.issuers.is_empty()) => {
                 Some(Self { release: Release::V0_2, feature: Feature::CredentialIssuers })
+            }
+            Change::Put { object: Object::Cluster(cluster), .. } if state.cluster().is_some() && !cluster.dns_zones.is_empty() => {
+                Some(Self { release: Release::V0_2, feature: Feature::DnsZones })
             }
             _ => None,
         });
@@ -68,7 +72,7 @@ impl Requirement {
         tables
             .chain(labels)
             .chain(settings)
-            .chain(issuers)
+            .chain(fields)
             .filter(|requirement| requirement.release > min_release)
             .max_by_key(|requirement| requirement.release)
     }
@@ -89,6 +93,7 @@ impl fmt::Display for Feature {
             Self::Label(name) => write!(f, "the label {name}"),
             Self::Setting(flag) => write!(f, "the setting {flag}"),
             Self::CredentialIssuers => f.write_str("a credential that one user issues to another"),
+            Self::DnsZones => f.write_str("a DNS zone"),
         }
     }
 }

@@ -43,6 +43,8 @@ pub struct RoutePage {
     enabled: bool,
     #[serde(rename = "CACert")]
     ca_cert: String,
+    #[serde(rename = "DNSZones")]
+    dns_zones: Vec<swarm_types::DnsZoneStatus>,
 }
 
 #[derive(Serialize, schemars::JsonSchema)]
@@ -179,7 +181,7 @@ pub fn routes(view: &View, parameters: &Parameters, list: &RouteList) -> Result<
         status: route.clone(),
         url: view.state.proxy().and_then(|proxy| route_url(route, proxy)).unwrap_or_default(),
     });
-    Ok(RoutePage { page, enabled: list.enabled, ca_cert: list.ca_cert.clone() })
+    Ok(RoutePage { page, enabled: list.enabled, ca_cert: list.ca_cert.clone(), dns_zones: list.dns_zones.clone() })
 }
 
 /// Applies the filters `service` and `stack`. The route of the web UI has no stored service.

@@ -78,6 +78,13 @@ declare_endpoints! {
     /// List the routes of the reverse proxy with their certificates and problems. Serves `swarm route ls` and `swarm route ca`. The
     /// response has no keys.
     endpoint("GET", "/swarm/routes", "route.list", Right::Read, Read(routes::list)) => list_routes() -> 200 RouteList;
+    /// Store or replace a DNS zone. Serves `swarm route zone set`. The leader answers the ACME challenge DNS-01 in it.
+    endpoint("POST", "/swarm/dns-zones/{id}", "dns-zone.store", Cluster, Write(|c, r| routes::zones::store(c, r).boxed()))
+        => store_dns_zone(swarm_types::DnsZoneSpec) -> 200 UpdateResponse;
+    /// Remove a DNS zone. Serves `swarm route zone rm`.
+    /// - `force` (boolean): Removes it although the record of a challenge may remain.
+    endpoint("DELETE", "/swarm/dns-zones/{id}", "dns-zone.remove", Cluster, Write(|c, r| routes::zones::remove(c, r).boxed()))
+        => remove_dns_zone() -> 204;
     /// Read a counted, sorted and paged summary for the web UI. The schema `Summaries` lists the summaries with their filters, sort keys
     /// and fields. They may change with the UI in any release. A summary shows and counts only the stacks of the client.
     /// - `offset` (integer): The default is `0`.

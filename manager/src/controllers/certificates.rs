@@ -2,7 +2,7 @@
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::routes::{
-    ProxyBarrier,
+    ProxyBarrier, RecordCleaner,
     issuer::{Issuer, needs_pass},
 };
 use std::{sync::Arc, time::Duration};
@@ -12,11 +12,12 @@ pub(crate) struct Certificates {
     wait_for_proxies: ProxyBarrier,
     /// `None` while the proxy is off.
     issuer: Option<Issuer>,
+    cleaner: RecordCleaner,
 }
 
 impl Certificates {
-    pub(crate) fn new(wait_for_proxies: ProxyBarrier) -> Self {
-        Self { wait_for_proxies, issuer: None }
+    pub(crate) fn new(term: &LeaderTerm, wait_for_proxies: ProxyBarrier) -> Self {
+        Self { wait_for_proxies, issuer: None, cleaner: RecordCleaner::new(term.store.clone()) }
     }
 }
 
@@ -33,10 +34,15 @@ impl Controller for Certificates {
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
         let settings = term.store.state().proxy().map(|proxy| proxy.acme.clone());
         if self.issuer.as_ref().map(|issuer| &issuer.settings) != settings.as_ref() {
-            self.issuer = settings.map(|settings| Issuer::new(term.store.clone(), settings, Arc::clone(&self.wait_for_proxies)));
+            let records = Arc::clone(&self.cleaner.writer);
+            self.issuer = settings.map(|settings| Issuer::new(term.store.clone(), settings, Arc::clone(&self.wait_for_proxies), records));
         }
-        let Some(issuer) = &mut self.issuer else { return Ok(None) };
-        Ok(Some(issuer.run_pass().await?))
+        let result = match &mut self.issuer {
+            Some(issuer) => issuer.run_pass().await.map(Some),
+            None => Ok(None),
+        };
+        self.cleaner.start_removals(|name| self.issuer.as_ref().is_some_and(|issuer| issuer.is_ordering(name)));
+        Ok(result?)
     }
 
     async fn wait_for_job(&mut self) {

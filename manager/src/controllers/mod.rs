@@ -48,9 +48,9 @@ impl Dependencies {
         start.run(|it, _| autoscaler::AutoscaleController::new(it.context.autoscaling.clone(), Arc::clone(&it.usage_link)));
         start.run(|it, _| volume_moves::VolumeMoves::new(Arc::clone(&it.copier), it.context.move_progress.clone()));
         start.run(|it, _| volume_records::VolumeRecords::new(Arc::clone(&it.copier)));
-        start.run(|it, _| {
+        start.run(|it, term| {
             let dispatcher = it.dispatcher.clone();
-            certificates::Certificates::new(Arc::new(move |index| dispatcher.clone().wait_for_proxies(index).boxed()))
+            certificates::Certificates::new(term, Arc::new(move |index| dispatcher.clone().wait_for_proxies(index).boxed()))
         });
         start.run(|it, _| registry_logins::RegistryLogins::new(it.context.clone()));
         start.run(|it, _| image_manifests::ImageManifests::new(it.context.clone()));

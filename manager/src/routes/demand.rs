@@ -1,6 +1,6 @@
 //! Lists the names that need a certificate, and the secrets that provide one.
 
-use super::secret_budget::SecretSizes;
+use super::{dns::zones::list_domains, secret_budget::SecretSizes};
 use rustls_pki_types::ServerName;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_pki::ServerCertificate;
@@ -8,12 +8,13 @@ use swarm_routing::{Route, is_host_granted};
 use swarm_state::State;
 use swarm_types::{CERTIFICATE_LABEL, SecretId, Timestamp, Version};
 
-/// The names of the routes, each with the newest spec version of the cluster and of the name's services.
+/// The names of the routes and the domains of the DNS zones, each with the newest spec version of the cluster and of the name's services.
 pub(super) type RoutedNames = BTreeMap<String, Version>;
 
 pub(super) fn routed_names(state: &State, routes: &[Route]) -> RoutedNames {
     let of_cluster = state.cluster().map(|cluster| cluster.spec_version).unwrap_or_default();
     let mut names = RoutedNames::from([(String::new(), of_cluster)]);
+    names.extend(list_domains(state).map(|name| (name.clone(), of_cluster)));
     for route in routes {
         let of_service = state.service(route.service).map(|service| service.spec_version).unwrap_or_default();
         for name in route.certificate_names().into_iter().filter(|name| is_certifiable(name)) {

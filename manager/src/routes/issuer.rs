@@ -9,6 +9,7 @@ use super::{
     },
     compile::compile_routes,
     demand::{RoutedNames, SecretIndex, routed_names},
+    dns::records::RecordWriter,
     plan::{CertificatePlan, CertificatePut, PlanInput, needs_acme, plan_certificates},
     served::affects_certificates,
     writes::to_stored,
@@ -79,9 +80,13 @@ struct Jobs {
 }
 
 impl Issuer {
-    pub(crate) fn new(store: Store, settings: AcmeSpec, wait_for_proxies: ProxyBarrier) -> Self {
-        let client = Arc::new(AcmeClient::new(store.clone(), settings.clone(), wait_for_proxies));
+    pub(crate) fn new(store: Store, settings: AcmeSpec, wait_for_proxies: ProxyBarrier, records: Arc<RecordWriter>) -> Self {
+        let client = Arc::new(AcmeClient::new(store.clone(), settings.clone(), wait_for_proxies, records));
         Self { store, settings, client, inputs: CachedInputs::default(), jobs: Jobs::default() }
+    }
+
+    pub(crate) fn is_ordering(&self, name: &str) -> bool {
+        self.jobs.ordering_names.contains(name)
     }
 
     /// Returns when an order or a check has ended. It is cancel-safe.
@@ -140,7 +145,7 @@ impl Issuer {
     fn start_checks(&mut self, state: &State, proxy: &ProxySpec) -> Duration {
         let now = Instant::now();
         let previous = std::mem::take(&mut self.jobs.next_checks);
-        let certificates = state.certificates().filter(|certificate| needs_acme(proxy, &self.inputs.names, certificate));
+        let certificates = state.certificates().filter(|certificate| needs_acme(state, proxy, &self.inputs.names, certificate));
         let checks = certificates.filter_map(|certificate| {
             let key = (certificate.name.clone(), checked_result(certificate, directory_url(&proxy.acme))?);
             Some((previous.get(&key).copied().unwrap_or(Some(now)), key, Arc::clone(certificate)))

@@ -1,9 +1,9 @@
 //! Derives the routes of the reverse proxy from the state, obtains their certificates, and reports their status.
 //!
 //! Invariants:
-//! - While the proxy is off, the module computes and writes nothing.
+//! - While the proxy is off, the module only removes the remaining records of challenges.
 //! - Keys leave the managers only in backups and in the sessions of the nodes that run a proxy. The keys of the CA and of the ACME account
-//!   reach no proxy.
+//!   reach no proxy, and neither do the credentials of DNS zones.
 //! - An order is stored before its first request, so the back-off and the rate limits hold over restarts and elections.
 //! - The CA for routes is apart from that of the nodes, so no route can name the identity of a node.
 
@@ -13,6 +13,7 @@ mod served;
 
 mod acme;
 mod demand;
+mod dns;
 pub(crate) mod issuer;
 mod plan;
 mod writes;
@@ -25,6 +26,7 @@ mod tests;
 
 pub(crate) use acme::client::ProxyBarrier;
 pub(crate) use compile::{changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui};
+pub(crate) use dns::{provider::check_dns_variables, records::RecordCleaner};
 pub(crate) use monitoring::{add_route_metrics, check_proxy};
 pub(crate) use secret_budget::check_secret_size;
 pub(crate) use served::{affects_certificates, pending_challenges, served_certificates};

@@ -1,4 +1,4 @@
-//! Turns the status of the routes into the findings of `swarm doctor` and into metrics. Both are absent while the proxy is off.
+//! Turns the status of the routes into the findings of `swarm doctor` and into metrics.
 
 use super::{
     acme::{
@@ -15,10 +15,12 @@ use swarm_types::{
     routes::{RouteList, RouteStatus},
 };
 
-/// Returns the checks that all routes pass, and the problem of a proxy without a node.
+/// Returns the checks that all routes pass, the problem of a proxy without a node, and the problems of DNS zones that no route shows.
 pub(crate) fn check_proxy(state: &State, list: &RouteList) -> Vec<Finding> {
-    let Some(proxy) = state.proxy() else { return Vec::new() };
-    let mut findings = Vec::from_iter(check_nodes(state, proxy));
+    let of_zones = list.dns_zones.iter().flat_map(|zone| &zone.problems);
+    let mut findings: Vec<_> = of_zones.filter(|it| list.routes.iter().all(|route| !route.problems.contains(it))).cloned().collect();
+    let Some(proxy) = state.proxy() else { return findings };
+    findings.extend(check_nodes(state, proxy));
     for (check, message) in [(ROUTE_CHECK, "every route has a healthy task"), (CERTIFICATE_CHECK, "every route has its certificates")] {
         let mut problems = list.routes.iter().flat_map(|route| &route.problems).chain(&findings);
         if problems.all(|finding| (finding.check == CERTIFICATE_CHECK) != (check == CERTIFICATE_CHECK)) {
@@ -49,7 +51,7 @@ pub(crate) fn add_route_metrics(out: &mut Exposition, state: &State, now: Timest
         )
     });
     out.add_gauges("route_certificate_days_left", "Days until the served certificate of a host expires", days_left);
-    let failures = served.keys().filter(|name| uses_acme(&proxy.acme, name)).filter_map(|name| {
+    let failures = served.keys().filter(|name| uses_acme(state, &proxy.acme, name)).filter_map(|name| {
         let certificate = state.certificate_named(name).filter(|certificate| certificate.secret.is_none())?;
         let count = failure_at(certificate, directory_url(&proxy.acme)).map_or(0, |failure| failure.count);
         Some((LabelSet::new(&[("host", name)]), u64::from(count)))

@@ -8,6 +8,8 @@ use super::{
     },
     compile::has_ready_node,
     demand::{RoutedNames, SecretIndex},
+    secret_budget::wildcard_of,
+    served::latest_acme,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{AcmeOrder, Certificate, State};
@@ -21,6 +23,8 @@ const RUNNING_RETRIES_MAX: usize = 5;
 const WRITES_PER_PASS_MAX: usize = 64;
 /// With more names that no route has, a certificate of the cluster's CA is deleted with its route. A stack could otherwise fill the state.
 const UNROUTED_NAMES_MAX: usize = 256;
+/// After this many failures of a wildcard, its hosts order their own certificates. A short outage must not use up the weekly limit.
+const WILDCARD_FAILURES_MAX: u32 = 3;
 
 pub(super) struct PlanInput<'a> {
     pub(super) state: &'a State,
@@ -96,7 +100,7 @@ fn choose_source(input: &PlanInput<'_>, certificate: &mut Certificate, plan: &mu
     }
     let is_served = is_routed || secrets.has_name(&certificate.name);
     certificate.secret = secrets.best(&certificate.name, now).filter(|_| is_served).map(|secret| secret.id);
-    let has_acme = certificate.acme.as_ref().is_some_and(|acme| !plan.is_due(acme.keyed.expires_at, now));
+    let has_acme = latest_acme(input.state, certificate).is_some_and(|keyed| !plan.is_due(keyed.expires_at, now));
     if certificate.secret.is_some() || has_acme {
         certificate.cluster_signed = None;
         return false;
@@ -107,16 +111,34 @@ fn choose_source(input: &PlanInput<'_>, certificate: &mut Certificate, plan: &mu
     is_routed && signed.is_none_or(|keyed| is_postdated(keyed.issued_at) || plan.is_due(default_renewal(keyed), now))
 }
 
-/// Whether ACME should provide the certificate of a name.
-pub(super) fn needs_acme(proxy: &ProxySpec, names: &RoutedNames, certificate: &Certificate) -> bool {
-    certificate.secret.is_none() && names.contains_key(&certificate.name) && uses_acme(&proxy.acme, &certificate.name)
+/// Whether the name needs its own certificate from ACME.
+pub(super) fn needs_acme(state: &State, proxy: &ProxySpec, names: &RoutedNames, certificate: &Certificate) -> bool {
+    certificate.secret.is_none()
+        && names.contains_key(&certificate.name)
+        && uses_acme(state, &proxy.acme, &certificate.name)
+        && ordered_wildcard(state, proxy, names, certificate).is_none()
+}
+
+/// Returns the wildcard whose orders replace those of a host. A failed renewal leaves the operator half of the remaining time.
+pub(super) fn ordered_wildcard<'a>(
+    state: &'a State,
+    proxy: &ProxySpec,
+    names: &RoutedNames,
+    host: &Certificate,
+) -> Option<&'a Certificate> {
+    let wildcard = wildcard_of(state, host).filter(|wildcard| host.secret.is_none() && needs_acme(state, proxy, names, wildcard))?;
+    let has_failed = schedule::failure_at(wildcard, directory_url(&proxy.acme)).is_some_and(|failure| {
+        let has_time = wildcard.acme.as_ref().is_some_and(|acme| failure.at.since(acme.renew_at) < acme.keyed.expires_at.since(failure.at));
+        failure.count >= WILDCARD_FAILURES_MAX && !has_time
+    });
+    (!has_failed).then_some(wildcard)
 }
 
 /// An order without a URL may have reached the server under an earlier leader, so it counts against the limits.
 fn end_abandoned_order(input: &PlanInput<'_>, certificate: &mut Certificate) {
     let Some(order) = certificate.order.as_ref().filter(|_| !input.running.contains(&certificate.name)) else { return };
     let can_continue = order.url.is_some() && order.directory == directory_url(&input.proxy.acme);
-    if !can_continue || !needs_acme(input.proxy, input.names, certificate) {
+    if !can_continue || !needs_acme(input.state, input.proxy, input.names, certificate) {
         let may_be_issued = order.key.is_some();
         schedule::end_order(certificate, may_be_issued, input.now);
     }
@@ -124,7 +146,8 @@ fn end_abandoned_order(input: &PlanInput<'_>, certificate: &mut Certificate) {
 
 /// The object outlives its routes while it has a valid certificate or a history, so that a new deployment cannot exceed a limit.
 fn is_obsolete(input: &PlanInput<'_>, certificate: &Certificate, keeps_unrouted: bool, plan: &mut CertificatePlan) -> bool {
-    if input.names.contains_key(&certificate.name) || certificate.secret.is_some() || certificate.order.is_some() {
+    let is_busy = certificate.order.is_some() || certificate.dns_record.is_some();
+    if input.names.contains_key(&certificate.name) || certificate.secret.is_some() || is_busy {
         return false;
     }
     let cluster_signed = certificate.cluster_signed.as_ref().filter(|_| keeps_unrouted);
@@ -137,7 +160,8 @@ fn plan_orders(input: &PlanInput<'_>, plan: &mut CertificatePlan) {
     let PlanInput { state, proxy, names, running, now, .. } = *input;
     let directory = directory_url(&proxy.acme);
     let mut limits = RateLimits::new(state, directory, now);
-    let is_candidate = |certificate: &&Arc<Certificate>| needs_acme(proxy, names, certificate) && !running.contains(&certificate.name);
+    let is_candidate =
+        |certificate: &&Arc<Certificate>| needs_acme(state, proxy, names, certificate) && !running.contains(&certificate.name);
     let mut candidates: Vec<_> = state.certificates().filter(is_candidate).collect();
     candidates
         .sort_by_key(|certificate| (certificate.acme.is_none(), certificate.failure.as_ref().map(|failure| failure.at), &certificate.name));

@@ -68,10 +68,13 @@ fn measure_copies(data: &[u8], names: usize) -> usize {
 
 /// Whether the wildcard of the name has the same secret. The proxy then needs no copy for the name.
 pub(super) fn is_served_by_wildcard(state: &State, certificate: &Certificate) -> bool {
-    let parent = certificate.name.split_once('.').filter(|(label, _)| certificate.secret.is_some() && *label != "*");
-    parent
-        .and_then(|(_, parent)| state.certificate_named(&format!("*.{parent}")))
-        .is_some_and(|wildcard| wildcard.secret == certificate.secret)
+    certificate.secret.is_some() && wildcard_of(state, certificate).is_some_and(|wildcard| wildcard.secret == certificate.secret)
+}
+
+/// Returns the wildcard that covers a host.
+pub(super) fn wildcard_of<'a>(state: &'a State, certificate: &Certificate) -> Option<&'a Certificate> {
+    let (_, parent) = certificate.name.split_once('.').filter(|(label, _)| *label != "*")?;
+    state.certificate_named(&format!("*.{parent}")).map(|wildcard| &**wildcard)
 }
 
 /// Checks a secret whose certificate has `names` names. A stored secret beyond a limit can still be renewed.

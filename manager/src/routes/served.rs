@@ -1,6 +1,9 @@
 //! Selects the certificates and the challenges that the proxies receive.
 
-use super::secret_budget::{SecretSizes, is_served_by_wildcard};
+use super::{
+    dns::zones::list_domains,
+    secret_budget::{SecretSizes, is_served_by_wildcard, wildcard_of},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -22,8 +25,14 @@ pub(super) fn select<'a>(state: &'a State, certificate: &'a Certificate, now: Ti
     let secret = certificate.secret.and_then(|id| state.secret(id)).map(|secret| Selection::Secret(secret));
     let stand_in = certificate.cluster_signed.as_ref();
     // The leader signs a stand-in at the expiry. Until then, a wrong clock on this manager removes no certificate.
-    let acme = certificate.acme.as_ref().map(|acme| &acme.keyed).filter(|keyed| stand_in.is_none() || now < keyed.expires_at);
+    let acme = latest_acme(state, certificate).filter(|keyed| stand_in.is_none() || now < keyed.expires_at);
     secret.or(acme.map(Selection::Acme)).or(stand_in.map(Selection::ClusterCa))
+}
+
+/// Returns the name's own certificate from ACME or that of its wildcard, whichever lasts longer.
+pub(super) fn latest_acme<'a>(state: &'a State, certificate: &'a Certificate) -> Option<&'a KeyedChain> {
+    let of_wildcard = wildcard_of(state, certificate).and_then(|wildcard| wildcard.acme.as_ref());
+    of_wildcard.into_iter().chain(&certificate.acme).map(|acme| &acme.keyed).max_by_key(|keyed| keyed.expires_at)
 }
 
 /// Returns the certificates by name. The caller needs no timer, because the leader turns each expiry into a change of the state.
@@ -31,7 +40,8 @@ pub(crate) fn served_certificates(state: &State, routes: &[Route], now: Timestam
     if state.proxy().is_none() {
         return BTreeMap::new();
     }
-    let names: BTreeSet<_> = routes.iter().flat_map(Route::certificate_names).chain([String::new()]).collect();
+    let names: BTreeSet<_> =
+        routes.iter().flat_map(Route::certificate_names).chain(list_domains(state).cloned()).chain([String::new()]).collect();
     // All names of a secret are served, because a route with a regular expression lists no names.
     let certificates = state.certificates().filter(|certificate| certificate.secret.is_some() || names.contains(&certificate.name));
     // The leader gives no name to such a secret, but an earlier release may have.
@@ -72,6 +82,7 @@ pub(crate) fn pending_challenges(state: &State) -> BTreeMap<String, Arc<Challeng
 pub(crate) fn affects_certificates(event: &Event) -> bool {
     event.old.iter().chain(&event.new).any(|object| match object {
         Object::Certificate(_) => true,
+        Object::Cluster(cluster) => !cluster.dns_zones.is_empty(),
         Object::Secret(secret) => secret.spec.labels.contains_key(CERTIFICATE_LABEL),
         _ => false,
     })

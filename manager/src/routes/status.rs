@@ -8,7 +8,8 @@ use super::{
     },
     compile::{Visibility, compile_routes_for, has_ready_node, node_addresses, runs_on},
     demand::{RoutedNames, SecretIndex, routed_names},
-    plan::needs_acme,
+    dns::zones::{NamedZone, list_zones, validating_zone},
+    plan::{needs_acme, ordered_wildcard},
     served::{Selection, select},
 };
 use std::{
@@ -22,12 +23,13 @@ use swarm_routing::{Backend, HIDDEN_NAME, Problem, Route};
 use swarm_state::{Certificate, Node, State};
 use swarm_template::human;
 use swarm_types::{
-    CERTIFICATE_LABEL, Finding, NodeState, ProxySpec, SecretId, ServiceId, Severity, Timestamp,
+    CERTIFICATE_LABEL, DnsZoneStatus, Finding, NodeState, ProxySpec, SecretId, ServiceId, Severity, Timestamp,
     routes::{CertificateSource, CertificateStatus, RouteList, RouteStatus},
 };
 
 pub(super) const ROUTE_CHECK: &str = "route";
 pub(super) const CERTIFICATE_CHECK: &str = Finding::ROUTE_CERTIFICATE;
+const ZONE_ADVICE: &str = "Correct the DNS zone or its credentials. `swarm route zone set` retries at once";
 const LABEL_ADVICE: &str = "Correct the labels of the service";
 /// The first route of a service lists all problems of the service. Each further route repeats this much of them.
 const REPEATED_PROBLEM_BYTES_MAX: usize = 1024;
@@ -43,12 +45,14 @@ pub(crate) fn visible_routes(view: &View, now: Timestamp) -> RouteList {
     list.routes.retain(|route| {
         view.state.service_named(&route.service).map_or(view.principal.rights.cluster, |service| view.shows_service(service))
     });
+    list.dns_zones.retain(|_| view.principal.is_cluster_admin());
     list
 }
 
 fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> RouteList {
     let ca_cert = state.cluster().and_then(|cluster| cluster.route_ca.as_ref()).map(|root| root.chain.clone()).unwrap_or_default();
-    let Some(proxy) = state.proxy() else { return RouteList { ca_cert, ..RouteList::default() } };
+    let mut dns_zones: Vec<_> = list_zones(state).map(|zone| describe_zone(state, zone)).collect();
+    let Some(proxy) = state.proxy() else { return RouteList { ca_cert, dns_zones, ..RouteList::default() } };
     let compiled = compile_routes_for(state, shows);
     let mut problems = BTreeMap::<_, Vec<_>>::new();
     for problem in &compiled.problems {
@@ -72,7 +76,28 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
     let mut routes: Vec<_> = listed.map(|route| view.describe_route(route, routed.insert(route.service))).collect();
     routes.extend(view.problems.keys().filter(|id| !routed.contains(*id)).map(|id| view.describe_service(*id, [*id].into(), true)));
     routes.sort_by(|a, b| (&a.host, &a.service, &a.name).cmp(&(&b.host, &b.service, &b.name)));
-    RouteList { enabled: true, ca_cert, routes }
+    for zone in &mut dns_zones {
+        for certificate in zone.domains.iter().filter_map(|name| state.certificate_named(name)) {
+            zone.problems.extend(view.describe_certificate(certificate).and_then(|served| view.check_acme(certificate, served.source)));
+        }
+    }
+    RouteList { enabled: true, ca_cert, routes, dns_zones }
+}
+
+fn describe_zone(state: &State, (name, spec): NamedZone<'_>) -> DnsZoneStatus {
+    let problems = state.certificates().filter_map(|certificate| {
+        let record = certificate.dns_record.as_ref().filter(|record| record.zone == *name)?;
+        let message = format!("the TXT record {} may remain in DNS: {}", record.name, record.removal_error.as_ref()?);
+        Some(Finding::warning(CERTIFICATE_CHECK, message, ZONE_ADVICE))
+    });
+    let problems = problems.collect();
+    DnsZoneStatus {
+        name: name.clone(),
+        provider: spec.provider,
+        domains: spec.domains.clone(),
+        resolvers: spec.resolvers.clone(),
+        problems,
+    }
 }
 
 pub(super) fn check_nodes(state: &State, proxy: &ProxySpec) -> Option<Finding> {
@@ -149,7 +174,9 @@ impl StatusView<'_> {
                 continue;
             };
             let Some(served) = self.describe_certificate(certificate) else { continue };
-            status.problems.extend(self.check_source(&served).into_iter().chain(self.check_acme(certificate, served.source)));
+            let ordered = ordered_wildcard(self.state, self.proxy, &self.names, certificate).unwrap_or(certificate);
+            let of_acme = self.check_acme(ordered, served.source).filter(|problem| !status.problems.contains(problem));
+            status.problems.extend(self.check_source(&served).into_iter().chain(of_acme));
             status.certificates.push(served);
         }
         status
@@ -187,6 +214,7 @@ impl StatusView<'_> {
         let acme = &self.proxy.acme;
         let advice = format!("Create a secret with a valid certificate and the label {CERTIFICATE_LABEL}");
         let size_advice = "Remove unused certificates, or use certificates with fewer names";
+        let lacks_zone = name.starts_with('*') && validating_zone(self.state, name).is_none();
         match (source, self.secrets.covering(name).max()) {
             (_, Some(newest)) if self.secrets.excluded.contains(&newest.id) => {
                 let message = format!("the certificate in the secret {} does not fit the proxy's table", self.secret_name(newest.id));
@@ -205,7 +233,8 @@ impl StatusView<'_> {
                     advice,
                 ))
             }
-            (CertificateSource::ClusterCa, _) if name.starts_with('*') && !acme.email.is_empty() && !is_internal(acme, name) => {
+            _ if lacks_zone && !acme.email.is_empty() && !is_internal(acme, name) => {
+                let advice = "Add its DNS zone with `swarm route zone set`, or provide the certificate in a secret";
                 Some(Finding::warning(CERTIFICATE_CHECK, format!("ACME cannot validate the wildcard {name}"), advice))
             }
             (CertificateSource::Acme, _) if acme.email.is_empty() => {
@@ -217,7 +246,7 @@ impl StatusView<'_> {
     }
 
     fn check_acme(&self, certificate: &Certificate, source: CertificateSource) -> Option<Finding> {
-        if !needs_acme(self.proxy, &self.names, certificate) {
+        if !needs_acme(self.state, self.proxy, &self.names, certificate) {
             return None;
         }
         let name = &certificate.name;
@@ -238,12 +267,15 @@ impl StatusView<'_> {
         };
         let explanation = failure.addresses.as_ref().and_then(|addresses| self.explain_addresses(addresses));
         let subject = explanation.map_or_else(|| format!("{name}:"), |explanation| format!("{name} {explanation};"));
+        let of_dns = failure.dns_message.as_ref().filter(|message| **message != failure.message);
+        let of_dns = of_dns.map(|message| format!("; with DNS-01: {message}")).unwrap_or_default();
         let advice = match failure.addresses {
+            _ if failure.dns_message.is_some() => ZONE_ADVICE,
             Some(_) => "Point the name to the proxy's nodes, and open port 80 or 443. `swarm update --proxy=on` retries at once",
             None => "Check the ACME settings and the leader's path to the server. `swarm update --proxy=on` retries at once",
         };
         let severity = if source == CertificateSource::Acme { Severity::Warning } else { Severity::Error };
-        Some(Finding { severity, ..Finding::error(CERTIFICATE_CHECK, format!("{subject} {}; {next}", failure.message), advice) })
+        Some(Finding { severity, ..Finding::error(CERTIFICATE_CHECK, format!("{subject} {}{of_dns}; {next}", failure.message), advice) })
     }
 
     /// The addresses only explain a failure. They never prevent an order, because NAT or a load balancer may lead to the nodes.

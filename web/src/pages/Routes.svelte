@@ -20,6 +20,12 @@
   );
 </script>
 
+{#snippet problems(findings: { Severity: string; Message: string; Advice: string }[])}
+  {#each findings as { Severity, Message, Advice }}
+    <p class="toned {Severity === 'error' ? 'bad' : 'warn'}"><Prose text={Message} /><small><Prose text={Advice} /></small></p>
+  {/each}
+{/snippet}
+
 <Heading title="Routes and certificates"
   >{#if root}<button class="button" onclick={() => download("swarm-route-ca.pem", [root])}>Download the cluster CA</button>{/if}</Heading
 >
@@ -28,9 +34,7 @@
     <tr>
       <td>
         <strong><RouteLink {route} /></strong>
-        {#each route.Problems as { Severity, Message, Advice }}
-          <p class="toned {Severity === 'error' ? 'bad' : 'warn'}"><Prose text={Message} /><small><Prose text={Advice} /></small></p>
-        {/each}
+        {@render problems(route.Problems)}
       </td>
       <td class="nowrap">
         {#if route.Service === "(web-ui)"}<span class="muted">This web UI</span>{:else}<a href={pathTo("services", route.Service)}
@@ -48,3 +52,19 @@
     </tr>
   {/snippet}
 </Table>
+{#if source.value?.DNSZones.length}
+  <section class="card" aria-label="DNS zones">
+    <table>
+      <thead><tr><th>DNS zone</th><th>Provider</th><th>Domains</th></tr></thead>
+      <tbody>
+        {#each source.value.DNSZones as zone}
+          <tr>
+            <td><strong>{zone.Name}</strong>{@render problems(zone.Problems)}</td>
+            <td>{zone.Provider}</td>
+            <td>{zone.Domains.join(", ")}</td>
+          </tr>
+        {/each}
+      </tbody>
+    </table>
+  </section>
+{/if}

@@ -25,6 +25,13 @@ const FOREIGN_PHRASES: &[&str] = &[
     // Listings of iptables
     "-j DROP",
     "-j MARK",
+    // dns-update
+    "truncated HMACs",
+    "TSIG signature record not found",
+    "outdated response",
+    "error sending request",
+    "not found or not accessible",
+    "io error",
     // ssh
     "Host key verification failed",
     // The error of a task in Docker's API, which has no code

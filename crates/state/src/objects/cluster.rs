@@ -52,6 +52,9 @@ pub struct Cluster {
     pub route_ca: Option<KeyedChain>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acme_account: Option<AcmeAccount>,
+    /// The zones for DNS-01, by name. Their credentials never leave the managers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dns_zones: BTreeMap<String, swarm_types::DnsZoneSpec>,
     /// The CA for users and for the API port. It is apart from the root CA, so that no user can pose as a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_ca: Option<KeyedChain>,
@@ -132,6 +135,7 @@ impl Cluster {
             backed_up_at: None,
             route_ca: None,
             acme_account: None,
+            dns_zones: BTreeMap::new(),
             user_ca: None,
             api_certificate: None,
         }

@@ -1,6 +1,6 @@
 //! Defines the bodies of `/swarm/routes` and `/swarm/routes/import`. Docker has no such endpoints.
 
-use crate::{DnsZoneSpec, Finding, Payload, ProxySpec, Timestamp, text_enum::text_enum};
+use crate::{DnsZoneSpec, DnsZoneStatus, Finding, Payload, ProxySpec, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -13,6 +13,9 @@ pub struct RouteList {
     #[serde(rename = "CACert")]
     pub ca_cert: String,
     pub routes: Vec<RouteStatus>,
+    /// The zones for the challenge DNS-01. Only an admin of the cluster sees them.
+    #[serde(rename = "DNSZones")]
+    pub dns_zones: Vec<DnsZoneStatus>,
 }
 
 /// A route, or a service whose labels have problems and define no route.

@@ -5,7 +5,10 @@ use super::{
     settings::directory_url,
 };
 use crate::{
-    routes::writes::commit_cluster,
+    routes::{
+        dns::records::{RecordError, RecordWriter},
+        writes::commit_cluster,
+    },
     store::{ProposeError, Store},
 };
 use futures_util::future::BoxFuture;
@@ -28,7 +31,7 @@ pub(in crate::routes) enum AcmeError {
     Validation(Problem),
     #[error("the ACME server has cancelled the order")]
     Cancelled,
-    #[error("the ACME server offers neither HTTP-01 nor TLS-ALPN-01")]
+    #[error("the ACME server offers no challenge that the cluster can answer")]
     NoChallenge,
     #[error("the ACME server did not complete the order in time")]
     Timeout,
@@ -40,6 +43,8 @@ pub(in crate::routes) enum AcmeError {
     Protocol(instant_acme::Error),
     #[error(transparent)]
     Https(#[from] HttpsError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
@@ -74,13 +79,14 @@ pub(in crate::routes) struct AcmeClient {
     pub(super) store: Store,
     pub(super) spec: AcmeSpec,
     pub(super) wait_for_proxies: ProxyBarrier,
+    pub(super) records: Arc<RecordWriter>,
     /// Lets one of the concurrent orders register the account.
     registration_lock: Mutex<()>,
 }
 
 impl AcmeClient {
-    pub(in crate::routes) fn new(store: Store, spec: AcmeSpec, wait_for_proxies: ProxyBarrier) -> Self {
-        Self { store, spec, wait_for_proxies, registration_lock: Mutex::default() }
+    pub(in crate::routes) fn new(store: Store, spec: AcmeSpec, wait_for_proxies: ProxyBarrier, records: Arc<RecordWriter>) -> Self {
+        Self { store, spec, wait_for_proxies, records, registration_lock: Mutex::default() }
     }
 
     pub(super) async fn open_account(&self, retry_after_tx: watch::Sender<Timestamp>) -> Result<Account, AcmeError> {

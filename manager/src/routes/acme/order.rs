@@ -3,10 +3,16 @@
 use super::{
     checks::resolve,
     client::{AcmeClient, AcmeError, generate_key, renewal_id},
-    schedule::{FailureKind, OrderFailure, issued_by, other_challenge, record_failure, record_success},
+    schedule::{FailureKind, OrderFailure, choose_challenge, issued_by, record_failure, record_success},
 };
 use crate::{
-    routes::writes::{commit_certificate, to_stored},
+    routes::{
+        dns::{
+            records::{PROPAGATION_TIMEOUT, RecordError},
+            zones::validating_zone,
+        },
+        writes::{commit_certificate, to_stored},
+    },
     store::ProposeError,
 };
 use instant_acme::{Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus, RetryPolicy};
@@ -30,27 +36,32 @@ pub(in crate::routes) async fn run_order(client: &AcmeClient, name: &str, spec_v
     let retry_after_tx = watch::Sender::default();
     let account = client.open_account(retry_after_tx.clone()).await;
     let is_sent = account.is_ok();
-    let attempt = async { OrderAttempt { client, account: account?, certificate: &certificate, stored }.obtain().await };
-    let error = match tokio::time::timeout(ORDER_TIMEOUT, attempt).await.unwrap_or(Err(AcmeError::Timeout)) {
+    let has_zone = validating_zone(&client.store.state(), name).is_some();
+    let preferred = choose_challenge(&certificate, has_zone);
+    let timeout = if preferred == ChallengeKind::Dns01 { ORDER_TIMEOUT + PROPAGATION_TIMEOUT } else { ORDER_TIMEOUT };
+    let attempt = async { OrderAttempt { client, account: account?, certificate: &certificate, stored, preferred }.obtain().await };
+    let error = match tokio::time::timeout(timeout, attempt).await.unwrap_or(Err(AcmeError::Timeout)) {
         Ok(keyed) => {
             tracing::info!(name, expires_at = %keyed.expires_at, "obtained a certificate");
             return commit_certificate(&client.store, name, |certificate| record_success(certificate, keyed.clone())).await;
         }
-        Err(AcmeError::Store(error)) => return Err(error),
+        Err(AcmeError::Store(error) | AcmeError::Record(RecordError::Store(error))) => return Err(error),
         Err(error) => error,
     };
     if error.is_problem("accountDoesNotExist") {
         client.commit_registration(None).await?;
     }
-    let kind = if is_sent { classify(&error, name).await } else { FailureKind::Unsent };
+    let kind = if is_sent { classify(&error, name, preferred).await } else { FailureKind::Unsent };
     let message: String = crate::chain(&error).replace(char::is_control, " ").chars().take(MESSAGE_CHARS_MAX).collect();
     tracing::warn!(name, error = message, "could not obtain a certificate; `swarm route ls` shows the next attempt");
-    let failure = OrderFailure { kind, message, retry_after: *retry_after_tx.borrow() };
+    let failure = OrderFailure { kind, message, retry_after: *retry_after_tx.borrow(), has_zone };
     commit_certificate(&client.store, name, |certificate| record_failure(certificate, failure.clone(), spec_version, crate::now())).await
 }
 
-async fn classify(error: &AcmeError, name: &str) -> FailureKind {
+async fn classify(error: &AcmeError, name: &str, challenge: ChallengeKind) -> FailureKind {
     match error {
+        AcmeError::Record(_) => FailureKind::DnsRecord,
+        AcmeError::Validation(_) if challenge == ChallengeKind::Dns01 => FailureKind::DnsValidation,
         AcmeError::Validation(_) => FailureKind::Validation(resolve(name).await),
         AcmeError::Rejected(problem) if problem.status >= Some(500) || error.is_problem("badNonce") => FailureKind::Transient,
         AcmeError::Rejected(_) | AcmeError::Cancelled | AcmeError::NoChallenge => FailureKind::Rejected,
@@ -65,6 +76,7 @@ struct OrderAttempt<'a> {
     account: Account,
     certificate: &'a Certificate,
     stored: &'a AcmeOrder,
+    preferred: ChallengeKind,
 }
 
 impl OrderAttempt<'_> {
@@ -128,12 +140,20 @@ impl OrderAttempt<'_> {
         if authorization.status != AuthorizationStatus::Pending {
             return Ok(());
         }
-        let preferred = self.certificate.challenge_kind;
-        let is_offered = authorization.challenges.iter().any(|challenge| challenge.r#type == challenge_type(preferred));
-        let kind = if is_offered { preferred } else { other_challenge(preferred) };
+        let is_offered = |kind: &ChallengeKind| authorization.challenges.iter().any(|challenge| challenge.r#type == challenge_type(*kind));
+        let kinds = [self.preferred, ChallengeKind::Http01, ChallengeKind::TlsAlpn01];
+        let kind = kinds.into_iter().find(is_offered).ok_or(AcmeError::NoChallenge)?;
         let mut challenge = authorization.challenge(challenge_type(kind)).ok_or(AcmeError::NoChallenge)?;
         let key_authorization = challenge.key_authorization().as_str().to_owned();
         let response = match kind {
+            ChallengeKind::Dns01 => {
+                let value = challenge.key_authorization().dns_value();
+                self.client.records.publish(&self.certificate.name, value).await?;
+                if challenge.status == ChallengeStatus::Pending {
+                    challenge.set_ready().await?;
+                }
+                return Ok(());
+            }
             ChallengeKind::Http01 => ChallengeResponse::Http01 { token: challenge.token.clone(), key_authorization },
             ChallengeKind::TlsAlpn01 => {
                 let certificate = ServerCertificate::for_challenge(&self.certificate.name, &key_authorization, SystemTime::now())?;
@@ -158,6 +178,7 @@ fn challenge_type(kind: ChallengeKind) -> ChallengeType {
     match kind {
         ChallengeKind::Http01 => ChallengeType::Http01,
         ChallengeKind::TlsAlpn01 => ChallengeType::TlsAlpn01,
+        ChallengeKind::Dns01 => ChallengeType::Dns01,
     }
 }
 

@@ -23,6 +23,9 @@ pub(in crate::routes) enum FailureKind {
     Rejected,
     /// The server could not validate the name, which has these addresses.
     Validation(BTreeSet<IpAddr>),
+    /// The leader could not publish the record for DNS-01. The order may still succeed.
+    DnsRecord,
+    DnsValidation,
 }
 
 #[derive(Debug, Clone)]
@@ -30,6 +33,8 @@ pub(in crate::routes) struct OrderFailure {
     pub(in crate::routes) kind: FailureKind,
     pub(in crate::routes) message: String,
     pub(in crate::routes) retry_after: Timestamp,
+    /// Whether a DNS zone can validate the name.
+    pub(in crate::routes) has_zone: bool,
 }
 
 pub(in crate::routes) fn issued_by<'a>(certificate: &'a Certificate, directory: &str) -> Option<&'a AcmeCertificate> {
@@ -54,7 +59,7 @@ pub(in crate::routes) fn next_attempt(certificate: &Certificate, directory: &str
     due.max(failure.retry_after).max(failure.at.after(backoff_delay(failure.backoff_step).min(delay_max)))
 }
 
-/// The delays that Let's Encrypt recommends. A step without a delay tries the other challenge.
+/// The delays that Let's Encrypt recommends. A step without a delay tries the next challenge.
 fn backoff_delay(step: u32) -> Duration {
     match step {
         2 => MINUTE,
@@ -80,6 +85,10 @@ pub(in crate::routes) fn record_failure(certificate: &mut Certificate, failure: 
     if !matches!(failure.kind, FailureKind::Validation(_)) && backoff_delay(backoff_step).is_zero() {
         backoff_step += 1;
     }
+    let is_of_dns = matches!(failure.kind, FailureKind::DnsRecord | FailureKind::DnsValidation);
+    if is_of_dns || matches!(failure.kind, FailureKind::Validation(_)) {
+        certificate.challenge_kind = next_challenge(choose_challenge(certificate, failure.has_zone), failure.has_zone);
+    }
     let mut addresses = None;
     match failure.kind {
         // No limit counts this attempt, so the delay stays short.
@@ -87,18 +96,18 @@ pub(in crate::routes) fn record_failure(certificate: &mut Certificate, failure: 
             certificate.order.take_if(|order| order.url.is_none());
             backoff_step = backoff_step.min(SHORT_STEP_MAX);
         }
-        FailureKind::Transient if order.url.is_some() && backoff_step <= SHORT_STEP_MAX => {}
+        FailureKind::Transient | FailureKind::DnsRecord if order.url.is_some() && backoff_step <= SHORT_STEP_MAX => {}
         FailureKind::Transient => end_order(certificate, order.key.is_some(), now),
-        FailureKind::Rejected => end_order(certificate, false, now),
+        FailureKind::Rejected | FailureKind::DnsRecord | FailureKind::DnsValidation => end_order(certificate, false, now),
         FailureKind::Validation(resolved) => {
             end_order(certificate, false, now);
             addresses = Some(resolved);
-            certificate.challenge_kind = other_challenge(certificate.challenge_kind);
         }
     }
     certificate.failure = Some(AcmeFailure {
         directory: order.directory,
         at: now,
+        dns_message: if is_of_dns { Some(failure.message.clone()) } else { previous.dns_message.filter(|_| failure.has_zone) },
         message: failure.message,
         count: previous.count + 1,
         backoff_step,
@@ -109,9 +118,19 @@ pub(in crate::routes) fn record_failure(certificate: &mut Certificate, failure: 
     });
 }
 
-pub(super) fn other_challenge(kind: ChallengeKind) -> ChallengeKind {
-    match kind {
-        ChallengeKind::Http01 => ChallengeKind::TlsAlpn01,
+pub(in crate::routes) fn choose_challenge(certificate: &Certificate, has_zone: bool) -> ChallengeKind {
+    match certificate.challenge_kind {
+        _ if certificate.name.starts_with('*') => ChallengeKind::Dns01,
+        ChallengeKind::Dns01 if !has_zone => ChallengeKind::Http01,
+        kind => kind,
+    }
+}
+
+/// A new host starts with HTTP-01, which changes nothing in DNS.
+fn next_challenge(failed: ChallengeKind, has_zone: bool) -> ChallengeKind {
+    match failed {
+        ChallengeKind::Http01 if has_zone => ChallengeKind::Dns01,
+        ChallengeKind::Http01 | ChallengeKind::Dns01 => ChallengeKind::TlsAlpn01,
         ChallengeKind::TlsAlpn01 => ChallengeKind::Http01,
     }
 }

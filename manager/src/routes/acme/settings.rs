@@ -1,6 +1,8 @@
 //! Decides which names go to which ACME server.
 
+use crate::routes::dns::zones::validating_zone;
 use std::net::IpAddr;
+use swarm_state::State;
 use swarm_types::AcmeSpec;
 
 pub(in crate::routes) const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
@@ -12,9 +14,9 @@ pub(in crate::routes) fn directory_url(acme: &AcmeSpec) -> &str {
     if acme.directory.is_empty() { LETS_ENCRYPT } else { &acme.directory }
 }
 
-/// A wildcard would need the challenge DNS-01.
-pub(in crate::routes) fn uses_acme(acme: &AcmeSpec, name: &str) -> bool {
-    !acme.email.is_empty() && !name.starts_with('*') && !is_internal(acme, name)
+/// A wildcard needs the challenge DNS-01.
+pub(in crate::routes) fn uses_acme(state: &State, acme: &AcmeSpec, name: &str) -> bool {
+    !acme.email.is_empty() && (!name.starts_with('*') || validating_zone(state, name).is_some()) && !is_internal(acme, name)
 }
 
 pub(in crate::routes) fn is_internal(acme: &AcmeSpec, name: &str) -> bool {

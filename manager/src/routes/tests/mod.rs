@@ -2,6 +2,7 @@
 
 mod orders;
 mod sources;
+mod wildcards;
 
 use super::{
     acme::schedule::{FailureKind, OrderFailure, record_failure, record_success},
@@ -119,7 +120,8 @@ impl World {
     fn attempt(&mut self, name: &str, spec_version: Version, outcome: Outcome) {
         let now = self.now;
         self.attempts.push((name.to_owned(), now.since(START)));
-        let failure = |kind, retry_after| OrderFailure { kind, message: "refused".into(), retry_after };
+        let has_zone = dns::zones::validating_zone(&self.state, name).is_some();
+        let failure = |kind, retry_after| OrderFailure { kind, message: "refused".into(), retry_after, has_zone };
         self.edit(name, |certificate| match outcome {
             Outcome::Issued(lifetime) => {
                 let key = PrivateKey("key".into());

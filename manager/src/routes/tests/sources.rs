@@ -26,7 +26,7 @@ fn served_names(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn internal_names_and_wildcards_never_go_to_acme() {
+fn internal_names_and_wildcards_without_a_zone_never_go_to_acme() {
     let mut world = World::with_routes("intranet,a.localhost,a.local,a.internal,a.lan,a.home.arpa,192.0.2.1,*.example.com,a.test");
     world.run(200 * DAY, &ISSUED);
     assert_eq!((world.attempts.len(), served_names(&world).len()), (0, 10));
@@ -121,7 +121,8 @@ async fn the_loop_writes_nothing_while_the_proxy_is_off_or_idle() {
         let mut world = World::with_routes("wiki.internal");
         world.configure(|proxy| proxy.enabled = is_enabled);
         let (store, _log, _leadership_tx) = crate::store::testing::LocalLog::store(world.state.clone());
-        let running = tokio::spawn(drive(store.clone(), Default::default(), |_| Certificates::new(Arc::new(|_| Box::pin(async {})))));
+        let running =
+            tokio::spawn(drive(store.clone(), Default::default(), |term| Certificates::new(term, Arc::new(|_| Box::pin(async {})))));
         assert!(tokio::time::timeout(HOUR, running).await.is_err());
         assert_eq!(store.state().applied() - world.state.applied(), u64::from(is_enabled));
     }

@@ -152,3 +152,47 @@ async fn stored_routes_beyond_the_limit_are_reported_and_their_service_scales() 
     assert!(deployer.get("/swarm/routes").await.1.to_string().contains("the limit is 4096 KiB"));
     allowed(deployer.scale("shop_x", 2).await);
 }
+
+const ZONE_PATH: &str = "/swarm/dns-zones/shop.test";
+
+fn zone() -> Value {
+    let variables = json!({"RFC2136_NAMESERVER": "[::1]:53", "RFC2136_TSIG_KEY": "swarm", "RFC2136_TSIG_SECRET": "hunter22"});
+    json!({"Provider": "rfc2136", "Variables": variables})
+}
+
+#[tokio::test]
+async fn a_dns_zone_shows_no_credential_and_widens_no_grant() {
+    let (world, deployer) = shop_with_proxy().await;
+    let admin = Client::admin(&world);
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    allowed(admin.post(ZONE_PATH, &zone()).await);
+    turn_proxy_on(&world).await;
+    assert_eq!(allowed(admin.get("/swarm/routes").await)["DNSZones"][0]["Name"], "shop.test");
+    for path in ["/swarm", "/swarm/routes", "/swarm/audit", "/swarm/summaries/routes"] {
+        assert!(!allowed(admin.get(path).await).to_string().contains("hunter22"), "{path}");
+    }
+    assert_eq!(allowed(deployer.get("/swarm/routes").await)["DNSZones"], json!([]));
+    let spec = routed("shop_x", "Host(`shop.test`)", &[("routers.web.tls.domains[0].sans", "*.shop.test")]);
+    denied(deployer.create(&spec).await, "*.shop.test");
+    grant(&world, "--host *.shop.test").await;
+    allowed(deployer.create(&spec).await);
+}
+
+#[tokio::test]
+async fn a_dns_zone_needs_valid_settings_and_upgraded_managers() {
+    let world = World::new();
+    world.log.set_versions([(1, "0.1.0")]);
+    for (pointer, value, expected) in [
+        ("/Provider", json!("cloudflare"), "needs the variable CF_DNS_API_TOKEN"),
+        ("/Domains", json!(["*.*.shop.test"]), "must be a DNS name"),
+        ("/Variables/hunter22", json!("x"), "takes only the variables"),
+        ("/Variables/RFC2136_TSIG_SECRET", json!("hunter22!"), "must be in base64"),
+        ("/Variables/RFC2136_TSIG_ALGORITHM", json!("hmac-md5"), "must be hmac-sha256"),
+        ("/Variables/RFC2136_NAMESERVER", json!("ns:dns"), "must be HOST or HOST:PORT"),
+        ("/Variables/DNSUPDATE_TSIG_ALGORITHM", json!("hmac-sha512."), "a DNS zone needs release 0.2"),
+    ] {
+        let text = world.post(ZONE_PATH, &with(zone(), pointer, value)).await.1.to_string();
+        assert!(text.contains(expected) && !text.contains("hunter22"), "{text}");
+    }
+    assert!(world.store.state().cluster().unwrap().dns_zones.is_empty());
+}

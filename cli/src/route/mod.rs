@@ -1,5 +1,7 @@
 //! The `route` commands show the status of the built-in reverse proxy.
 
+mod zone;
+
 use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs};
 use crate::error::CliResult;
@@ -26,19 +28,27 @@ pub(crate) enum RouteCommand {
     /// Print the root certificate of the cluster's CA for routes
     #[command(override_usage = "")]
     Ca(PositionalArgs),
+    /// Manage the DNS zones for wildcard certificates
+    #[command(subcommand, override_usage = "COMMAND")]
+    Zone(zone::ZoneCommand),
 }
 
 pub(crate) async fn run(command: RouteCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let (RouteCommand::Ls(ListFormatArgs { args, .. }) | RouteCommand::Ca(PositionalArgs { args })) = &command;
+    match command {
+        RouteCommand::Ls(ListFormatArgs { format, args }) => print_routes(&fetch_routes(&args, invocation, cli).await?, format.as_deref()),
+        RouteCommand::Ca(PositionalArgs { args }) => match fetch_routes(&args, invocation, cli).await? {
+            list if !list.ca_cert.is_empty() => print(&list.ca_cert),
+            list if list.enabled => Err("The leader has not created the CA yet. If this lasts, see the leader's log.".into()),
+            _ => Err(PROXY_IS_OFF.into()),
+        },
+        RouteCommand::Zone(command) => zone::run(command, invocation, cli).await,
+    }
+}
+
+async fn fetch_routes(args: &[String], invocation: &Invocation, cli: &Cli) -> CliResult<RouteList> {
     invocation.no_args(args)?;
     let list: Option<RouteList> = cli.api.find(paths::LIST_ROUTES).await?;
-    let list = list.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?;
-    match command {
-        RouteCommand::Ls(args) => print_routes(&list, args.format.as_deref()),
-        RouteCommand::Ca(_) if !list.ca_cert.is_empty() => print(&list.ca_cert),
-        RouteCommand::Ca(_) if list.enabled => Err("The leader has not created the CA yet. If this lasts, see the leader's log.".into()),
-        RouteCommand::Ca(_) => Err(PROXY_IS_OFF.into()),
-    }
+    Ok(list.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?)
 }
 
 fn print_routes(list: &RouteList, format: Option<&str>) -> CliResult {
