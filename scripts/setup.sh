@@ -36,7 +36,7 @@ require_group() {
 		;;
 	test)
 		require docker-registry skopeo chromium-headless-shell certutil:libnss3-tools cfssl:golang-cfssl pebble age zstd jq \
-			ssh:openssh-client mkfs.ext4:e2fsprogs
+			ssh:openssh-client mkfs.ext4:e2fsprogs knotd:knot
 		require_python ensurepip:python3-venv grpc:python3-grpcio websockets:python3-websockets aiosmtpd:python3-aiosmtpd
 		# Docker 20.10, the reference of the conformance checks, links this library.
 		ldconfig --print-cache | grep -qF libdevmapper.so || add libdevmapper1.02.1
@@ -115,9 +115,12 @@ install_packages() {
 	can_become_root || fail "the installation needs root or sudo. Run as root: apt-get install --no-install-recommends$packages"
 	# A broken source of another vendor fails the update, and the installation may still work.
 	$sudo apt-get -q update || echo "setup: continuing with the package lists that could be updated" >&2
+	# The package would start a name server. The tests start their own.
+	case "$packages " in *" knot "*) ! has systemctl || $sudo systemctl mask knot.service ;; esac
 	# A new machine often runs its automatic upgrades, which hold the lock.
 	# shellcheck disable=SC2086 # One argument for each package.
 	$sudo env DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=600 install --yes --no-install-recommends $packages
+	case "$packages " in *" knot "*) [ -d /run/systemd/system ] || $sudo invoke-rc.d knot stop ;; esac
 }
 
 check_containers() {

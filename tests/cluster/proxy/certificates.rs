@@ -10,6 +10,7 @@ use swarm_tests::TIMEOUT;
 use swarm_tests::services::{swarm, swarm_stdout, update};
 
 use super::client::{OK, wait_on_all_nodes};
+use super::knot::{Knot, TSIG_SECRET};
 use super::pebble::{Pebble, create_self_signed, path, set_address, shell};
 use super::{NODES, SHOP};
 use crate::faults::failover::leader;
@@ -26,7 +27,11 @@ pub(super) fn secrets_and_acme_provide_certificates(cluster: &Cluster) -> Result
         a_closed_port_and_wrong_dns_are_overcome(cluster, pebble)?;
         the_key_is_only_in_the_backup(cluster)?;
         pebble.expect_in_log("accounts in memory", 1)?;
-        pebble.expect_in_log(ISSUED, 3)
+        pebble.expect_in_log(ISSUED, 3)?;
+        let knot = Knot::start(cluster)?;
+        let result =
+            a_wildcard_survives_an_election(cluster, pebble, &knot).and_then(|()| dns_validates_other_names(cluster, pebble, &knot));
+        result.and(swarm_stdout(cluster, "route zone rm --force wild.test")).map(drop)
     })
 }
 
@@ -56,11 +61,7 @@ fn one_order_survives_elections(cluster: &Cluster, pebble: &Pebble) -> Result<()
     wait_on_all_nodes(cluster, "https://http.test", OK)?;
     for next_hold in [FINALIZED, ""] {
         pebble.wait_until_held()?;
-        cluster.agent(leader(cluster)?.0).manager().context("no manager")?.kill()?;
-        for node in NODES {
-            cluster.until("a manager with a leader", TIMEOUT, || cluster.swarm(node, &["node", "ls"])?.ok())?;
-            expect_metric(cluster, node, "/metrics", "swarm_agent_has_session", |has_session| has_session == 1.0)?;
-        }
+        kill_leader(cluster)?;
         pebble.hold_after(next_hold)?;
     }
     wait_for_https(cluster, "http.test", "root.pem")?;
@@ -70,6 +71,15 @@ fn one_order_survives_elections(cluster: &Cluster, pebble: &Pebble) -> Result<()
     update(cluster, "shop", "--route-add http.test:8080")?;
     wait_for_row(cluster, "http.test shop 3/3 acme []")?;
     pebble.expect_in_log(ORDERED, 1)
+}
+
+fn kill_leader(cluster: &Cluster) -> Result<()> {
+    cluster.agent(leader(cluster)?.0).manager().context("no manager")?.kill()?;
+    for node in NODES {
+        cluster.until("a manager with a leader", TIMEOUT, || cluster.swarm(node, &["node", "ls"])?.ok())?;
+        expect_metric(cluster, node, "/metrics", "swarm_agent_has_session", |has_session| has_session == 1.0)?;
+    }
+    Ok(())
 }
 
 fn a_closed_port_and_wrong_dns_are_overcome(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
@@ -109,6 +119,53 @@ fn the_key_is_only_in_the_backup(cluster: &Cluster) -> Result<()> {
         ensure!(found.stdout.is_empty(), "{found}");
     }
     Ok(())
+}
+
+fn a_wildcard_survives_an_election(cluster: &Cluster, pebble: &Pebble, knot: &Knot) -> Result<()> {
+    const ZONE: &str = "--domain '*.wild.test' wild.test";
+    knot.set_zone("d3Jvbmc=", ZONE)?;
+    wait_for_zone_problem(cluster, "*.wild.test: could not change the DNS zone wild.test: the name server refuses the TSIG key")?;
+    // Pebble logs this when the validation starts.
+    pebble.hold_after(r#"wild.test"}, Challenge"#)?;
+    knot.set_zone(TSIG_SECRET, ZONE)?;
+    pebble.wait_until_held()?;
+    knot.wait_for_challenges(1)?;
+    let removal = swarm(cluster, "route zone rm wild.test")?;
+    ensure!(removal.stderr.contains("has not removed the TXT record _acme-challenge.wild.test"), "{removal}");
+    kill_leader(cluster)?;
+    pebble.hold_after("")?;
+    update(cluster, "shop", "--route-add shop.wild.test:8080")?;
+    wait_for_https(cluster, "shop.wild.test", "root.pem")?;
+    shell(
+        cluster,
+        "openssl s_client -connect h2:443 -servername shop.wild.test </dev/null | openssl x509 -text | grep -F 'DNS:*.wild.test'",
+    )?;
+    wait_for_row(cluster, "shop.wild.test shop 3/3 acme []")?;
+    knot.wait_for_challenges(0)?;
+    pebble.expect_in_log(ISSUED, 4)
+}
+
+/// The apex is closed to HTTP-01, `alias` has a CNAME for its challenges, and `bare` has only the address of the wildcard record.
+fn dns_validates_other_names(cluster: &Cluster, pebble: &Pebble, knot: &Knot) -> Result<()> {
+    let flags = ["", "*.", "*.alias.", "*.bare."].map(|labels| format!("--domain '{labels}wild.test'")).join(" ");
+    knot.set_zone(TSIG_SECRET, &format!("{flags} wild.test"))?;
+    wait_for_zone_problem(cluster, "a challenge would take *.bare.wild.test out of DNS")?;
+    cluster.until("two more certificates", TIMEOUT, || pebble.expect_in_log(ISSUED, 6))?;
+    knot.wait_for_challenges(0)?;
+    for agent in cluster.agents() {
+        let found =
+            agent.host().sh(&format!("grep -rlF -D skip {TSIG_SECRET} '{}' '{}'", agent.state_dir().display(), agent.log().display()))?;
+        ensure!(found.stdout.is_empty(), "{found}");
+    }
+    Ok(())
+}
+
+fn wait_for_zone_problem(cluster: &Cluster, text: &str) -> Result<()> {
+    cluster.until(text, TIMEOUT, || {
+        let rows = swarm_stdout(cluster, "route zone ls")?;
+        ensure!(rows.contains(text), "{rows}");
+        Ok(())
+    })
 }
 
 /// Needs a Pebble with ARI and profiles, which `make test-long PART=acme` provides.

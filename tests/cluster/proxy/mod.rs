@@ -7,6 +7,7 @@ mod avoidance;
 mod certificates;
 mod client;
 mod isolation;
+mod knot;
 mod one_address;
 mod pebble;
 mod protocols;
