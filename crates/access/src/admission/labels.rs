@@ -12,6 +12,7 @@ use swarm_types::{
     host_access::HostOption,
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
+    volumes::{STICKY_LABEL, WRITERS_LABEL},
 };
 
 /// Docker's labels, ours, and those of the reverse proxies that configure themselves from labels.
@@ -51,7 +52,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
                 checker.report(risk, field, format!("the label {STACK_LABEL} must be {}", policy.name), None);
             }
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
-            (swarm_types::volumes::STICKY_LABEL | SHARED_LABEL | DISPOSABLE_LABEL, LabelOwner::Service) => {}
+            (STICKY_LABEL | WRITERS_LABEL | SHARED_LABEL | DISPOSABLE_LABEL, LabelOwner::Service) => {}
             (AUTOSCALE_LABEL, LabelOwner::Service) if !is_external_switch(value) => {}
             (AUTOSCALE_PAUSED_LABEL, LabelOwner::Service) => {}
             // Their names resolve only within the stack.

@@ -15,7 +15,7 @@ use swarm_state::{CopyState, Node, Service, Task, Volume, VolumeCopy};
 use swarm_types::{
     Availability, NodeId, NodeState, ServiceSpec,
     claims::{CopyCondition, SHARED_LABEL, is_bind_path},
-    volumes::{MovePhase, sticky_label},
+    volumes::{MovePhase, VolumeWriters, WRITERS_LABEL, sticky_label, writers_label},
 };
 
 /// Starts the error of every task that waits because of a volume.
@@ -228,10 +228,19 @@ impl SlotRequest<'_, '_> {
 
     fn explain_sibling(&self, volumes: &[&Volume], node: NodeId, place: &str) -> Option<String> {
         let name = &volumes.iter().find(|volume| self.has_sibling(volume, node))?.name;
+        if self.writers().is_some() {
+            return Some(format!(
+                "volume {name} has another replica as its writer: lower the replicas, or allow several with the label {WRITERS_LABEL}=many"
+            ));
+        }
         Some(format!(
             "volume {name} has another replica as its writer {place} \
              lower the replicas, or allow several writers with the label {SHARED_LABEL}"
         ))
+    }
+
+    fn writers(&self) -> Option<VolumeWriters> {
+        writers_label(&self.owner.current.spec.labels)
     }
 
     /// Whether the slot would join another replica as a writer, although no spec asks for that.
@@ -245,7 +254,8 @@ impl SlotRequest<'_, '_> {
             writers.any(|user| !is_labelled(spec) || is_labelled(user.spec))
         };
         let copy = volume.copies.get(&node).filter(|copy| copy.condition != CopyCondition::Exempt && self.written.contains(&volume.name));
-        copy.is_some_and(|copy| !copy.has_slot(&spec.name, self.task.slot) && self.is_of_other_slot(node, copy)) && !has_equal_writer()
+        copy.is_some_and(|copy| !copy.has_slot(&spec.name, self.task.slot) && self.is_of_other_slot(node, copy))
+            && self.writers().map_or_else(|| !has_equal_writer(), |writers| writers == VolumeWriters::One)
     }
 
     /// Returns the node that has the slot's data, and a volume on it.
@@ -297,7 +307,7 @@ impl SlotRequest<'_, '_> {
             copies.truncate(if is_bind_path(name) { 1 } else { usize::MAX });
         }
         if let (true, [(node, _)]) = (is_shared, &copies[..])
-            && !self.has_sibling(volume, *node)
+            && (self.writers().is_some() || !self.has_sibling(volume, *node))
         {
             return Ok(Some(*node));
         }
@@ -336,6 +346,7 @@ impl SlotRequest<'_, '_> {
     /// Whether the task needs the data of other tasks, instead of a copy for its own slot.
     fn shares(&self, volume: &Volume) -> bool {
         lasting_slot(self.task).is_none()
+            || self.writers().is_some()
             || !self.written.contains(&volume.name)
             || self.records.users.beside(&volume.name, &self.owner.current.spec).iter().any(|user| user.is_stored)
     }

@@ -184,6 +184,12 @@ const LABELS: &[Label] = &[
         expected: "true or false",
         parse: |_, value| value.parse::<bool>().ok().map(drop),
     },
+    Label {
+        name: volumes::WRITERS_LABEL,
+        since: Release::V0_2,
+        expected: "one or many",
+        parse: |_, value| value.parse::<volumes::VolumeWriters>().ok().map(drop),
+    },
     targets_label(claims::SHARED_LABEL),
     targets_label(claims::DISPOSABLE_LABEL),
     Label {

@@ -7,6 +7,29 @@ use serde::{Deserialize, Serialize};
 /// Keeps each slot of a service on the node that has its local volumes. Overrides the default of the cluster.
 pub const STICKY_LABEL: &str = "swarm.volume.sticky";
 
+/// Keeps all slots of a sticky service on one copy of its data. Its value says whether more than one of them may write.
+pub const WRITERS_LABEL: &str = "swarm.volume.writers";
+
+text_enum! {
+    /// The values of [`WRITERS_LABEL`].
+    #[derive(Default)]
+    VolumeWriters as "VolumeWriters" {
+        #[default] One = "one",
+        Many = "many",
+    }
+}
+
+#[must_use]
+pub fn writers_label(labels: &Labels) -> Option<VolumeWriters> {
+    labels.get(WRITERS_LABEL)?.parse().ok()
+}
+
+/// Whether the name has the form that the engine gives to an anonymous volume.
+#[must_use]
+pub fn is_generated_name(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// Returns the value of [`STICKY_LABEL`].
 #[must_use]
 pub fn sticky_label(labels: &Labels) -> Option<bool> {

@@ -1,10 +1,7 @@
 //! Warns of an update that reverts a mount which `swarm adopt` has rewritten. A stack file from before the adoption does that.
 
 use swarm_state::Service;
-use swarm_types::{Mount, MountType, TaskSpec};
-
-/// The length of the hexadecimal name that the engine gives to an anonymous volume.
-const GENERATED_NAME_LENGTH: usize = 64;
+use swarm_types::{Mount, MountType, TaskSpec, volumes::is_generated_name};
 
 /// Compares a service that was just written with its previous spec.
 pub(in crate::api) fn reverted_mount_warnings(service: &Service) -> Vec<String> {
@@ -21,8 +18,7 @@ fn describe_reversion(Mount { kind, source, target, .. }: &Mount, current: &[Mou
     if source.ends_with("/swarm.sock") && successor.ends_with("/docker.sock") {
         return Some(format!("{successor} replaces {source}, but the engine's own socket shows no services of this swarm"));
     }
-    let was_anonymous =
-        *kind == MountType::Volume && source.len() == GENERATED_NAME_LENGTH && source.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let was_anonymous = *kind == MountType::Volume && is_generated_name(source);
     (was_anonymous && successor.is_empty())
         .then(|| format!("new tasks start without the data in {target}; to keep it, mount the external volume {source} there"))
 }
@@ -33,7 +29,7 @@ mod tests {
 
     #[test]
     fn only_a_reverted_socket_or_anonymous_volume_gets_a_warning() {
-        let generated = "a".repeat(GENERATED_NAME_LENGTH);
+        let generated = "a".repeat(64);
         for (kind, before, after, is_reverted) in [
             (MountType::Bind, "/run/swarm/swarm.sock", Some("/var/run/docker.sock"), true),
             (MountType::Bind, "/run/swarm/swarm.sock", None, false),

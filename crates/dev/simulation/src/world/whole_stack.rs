@@ -19,7 +19,10 @@ use std::{
 };
 use swarm_planner::{is_desired, is_up_to_date, rebalance_status, replicas};
 use swarm_state::{State, Task};
-use swarm_types::{Availability, Payload, STACK_LABEL, TaskState, volumes::STICKY_LABEL};
+use swarm_types::{
+    Availability, Payload, STACK_LABEL, TaskState,
+    volumes::{STICKY_LABEL, WRITERS_LABEL},
+};
 
 pub(super) const SEEDS: Range<u64> = 6_000_000..7_000_000;
 const WEB: &str = "shop_web";
@@ -224,6 +227,8 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
         8 if name == DATABASE => {
             if spec["Labels"].as_object_mut()?.remove(STICKY_LABEL).is_none() {
                 spec["Labels"][STICKY_LABEL] = json!("true");
+            } else if spec["Labels"].as_object_mut()?.remove(WRITERS_LABEL).is_none() {
+                spec["Labels"][WRITERS_LABEL] = json!("one");
             }
             (update, spec)
         }

@@ -17,7 +17,7 @@ use swarm_types::{
     autoscale::{AUTOSCALE_LABEL, AutoscalePolicy, ScalingDecision},
     deploy::RollbackScope,
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
-    volumes::{MovePhase, STICKY_LABEL},
+    volumes::{MovePhase, STICKY_LABEL, WRITERS_LABEL},
     *,
 };
 
@@ -127,6 +127,7 @@ fn start_stack() -> Chaos {
             "shop_db" => {
                 container.mounts.push(Mount { source: VOLUME.into(), target: "/data".into(), ..Mount::default() });
                 label(STICKY_LABEL, "true")(&mut spec);
+                label(WRITERS_LABEL, "one")(&mut spec);
             }
             "shop_log" => label(sidecar::SIDECAR_LABEL, "web")(&mut spec),
             SINGLETON => spec.update_config = Some(UpdateConfig { parallelism: 1, ..UpdateConfig::default() }),

@@ -116,6 +116,15 @@ fn a_replica_never_joins_its_sibling_unless_the_mount_is_shared() {
 }
 
 #[test]
+fn the_label_for_writers_keeps_all_replicas_on_one_copy() {
+    let writers = |value| label(swarm_types::volumes::WRITERS_LABEL, value);
+    let mut world = World::with_nodes(3).service_with("db", 3, both(sticky("data"), writers("one"))).settled();
+    assert_waits(&mut world, "db.2", "volume data has another replica as its writer: lower");
+    world.update("db", writers("many"));
+    assert_eq!(["db.1", "db.2", "db.3"].map(|slot| location(&mut world, slot)), ["n1"; 3]);
+}
+
+#[test]
 fn a_helper_on_the_volume_does_not_let_the_database_write_twice() {
     let mut world = database().service_with("backup", 1, mount("data")).settled();
     world.scale("db", 2);
