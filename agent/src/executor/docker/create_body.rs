@@ -197,7 +197,6 @@ fn mount(mount: &swarm_types::Mount, api: ApiVersion) -> Result<Mount, ExecutorE
         Err(ExecutorError::Rejected(format!("mount {target}: {what} needs Docker API {required}, the engine of this node has {api}")))
     };
     if let Some(bind) = &mount.bind_options {
-        needs(bind.create_mountpoint, 42, "creating the source")?;
         let recursive = bind.read_only_non_recursive || bind.read_only_force_recursive;
         needs(recursive, 44, "a choice of recursive read-only")?;
     }

@@ -206,16 +206,19 @@ impl DockerExecutor {
         }
     }
 
-    /// Docker Swarm performs the same check. A remote engine has to check the paths itself.
-    async fn check_bind_sources(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
+    /// Creates a missing source on request, which Docker 20.10 cannot do. A remote engine has to check the paths itself.
+    async fn ensure_bind_sources(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
         if !self.client.is_local() {
             return Ok(());
         }
         for mount in config.spec.mounts.iter().filter(|mount| mount.kind == MountType::Bind) {
             let created = mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint);
             let missing = tokio::fs::symlink_metadata(&mount.source).await.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
-            if missing && !created {
-                let source = &mount.source;
+            let source = &mount.source;
+            if missing && created {
+                let result = tokio::fs::DirBuilder::new().recursive(true).mode(0o755).create(source).await;
+                result.map_err(|error| ExecutorError::Rejected(format!("could not create the bind mount source {source}: {error}")))?;
+            } else if missing {
                 return Err(ExecutorError::Rejected(format!("invalid bind mount source, source path not found: {source}")));
             }
         }
@@ -225,7 +228,7 @@ impl DockerExecutor {
     /// Checks that this host can run the container, and creates its networks.
     async fn prepare_host(&self, config: &ContainerConfig) -> Result<(Engine, create_body::NetworkSetup), ExecutorError> {
         restricted::check_task(&self.client, config).await?;
-        self.check_bind_sources(config).await?;
+        self.ensure_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;
         let engine = self.client.engine().await?;
         let setup = self.ensure_network_setup(&engine, config).await?;

@@ -57,11 +57,12 @@ impl NodeCopies {
     pub(super) async fn require_volumes(&self, task: &AssignedTask, spec: &SharedSpec, host: &str) -> Result<(), ExecutorError> {
         let mut names = mounted_data(task, spec, false);
         // A global task has slot zero.
-        names.retain(|name| task.slot > 0 && !is_bind_path(name));
+        names.retain(|name| task.slot > 0 && (!is_bind_path(name) || creates_source(spec, name)));
         names.extend(task.existing_volumes.keys().cloned());
         for name in &names {
             let Some(claim) = self.find_claim(task, name) else { continue };
-            let must_exist = task.existing_volumes.contains_key(name);
+            let must_exist = task.existing_volumes.contains_key(name)
+                || is_bind_path(name) && claim.role == CopyRole::Current && claim.condition == CopyCondition::Present;
             let observed = self.executor.local_data().observe_copy(name).await?;
             if must_exist && observed == CopyObservation::Importing {
                 let advice = format!("wait for it, repeat it, or remove volume {}", swarm_volumes::import_staging_name(name));
@@ -91,6 +92,13 @@ impl NodeCopies {
         let condition = CopyCondition::Unchecked;
         Some(ClaimedCopy { name: name.to_owned(), recorded_at: recorded_at?, role: CopyRole::Current, condition, is_protected: false })
     }
+}
+
+/// The executor would replace such a path with an empty folder, as after a reboot without its disk.
+fn creates_source(spec: &SharedSpec, path: &str) -> bool {
+    let labels = Labels::new();
+    let mut claims = DataClaim::of_template(&spec.template, &labels);
+    claims.any(|claim| claim.source() == path && claim.mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint))
 }
 
 /// A node accepts an unmarked volume only once, even if no manager has stored its report.

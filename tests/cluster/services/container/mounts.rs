@@ -57,13 +57,7 @@ pub(crate) fn unsupported_mounts(cluster: &Cluster) -> Result<()> {
     // Each host has its own /run. Elsewhere the engine would create the directory on the machine.
     let line = "--name newer --restart-condition none --mount type=bind,source=/run/created,target=/x,bind-create-src";
     create(cluster, &format!("{line} {SLEEP}"))?;
-    cluster.until("a task that runs or reports the missing API version", TIMEOUT, || {
-        let tasks = cluster.tasks("newer")?;
-        let status = &tasks.first().context("no task")?["Status"];
-        let reported = text_at(status, "/Err").unwrap_or_default().contains("creating the source needs Docker API 1.42");
-        ensure!(reported || status["State"] == "running", "{status}");
-        Ok(())
-    })?;
+    cluster.wait_running("newer", 1, TIMEOUT)?;
     remove(cluster, &["driven", "newer"])
 }
 

@@ -273,7 +273,7 @@ fn options_that_an_old_engine_ignores_are_rejected() {
         Some("mount /x: a path inside the volume needs Docker API 1.45, the engine of this node has 1.41")
     );
     let bind_options = Some(BindOptions { create_mountpoint: true, ..Default::default() });
-    assert!(refusal(swarm_types::Mount { kind: Kind::Bind, bind_options, ..Default::default() }).is_some());
+    assert!(refusal(swarm_types::Mount { kind: Kind::Bind, bind_options, ..Default::default() }).is_none());
     let bind_options = Some(BindOptions { read_only_non_recursive: true, ..Default::default() });
     assert!(refusal(swarm_types::Mount { kind: Kind::Bind, bind_options, ..Default::default() }).is_some());
     assert_eq!(refusal(swarm_types::Mount { kind: Kind::Tmpfs, ..Default::default() }), None);
