@@ -14,6 +14,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_engine_api::percent_encode;
+use swarm_types::{
+    claims::is_bind_path,
+    deploy::{ComposeMount, SurveyRequest},
+};
 use swarm_volumes::{Container, Engine, EngineVolume, Labels, NodeVolumes, VolumeError};
 use tokio::{runtime::Handle, sync::Semaphore};
 use tokio_util::io::SyncIoBridge;
@@ -94,15 +98,41 @@ impl Engine for VolumeEngine {
                 name: name.to_owned(),
                 // A standalone container inherits the label from a committed image.
                 is_task: container["Labels"][LABEL_TASK_ID].as_str().is_some_and(|task| name.ends_with(&format!(".{task}"))),
-                is_running: !matches!(container["State"].as_str(), Some("created" | "exited" | "dead" | "removing")),
+                is_running: is_running(container),
             }
         };
         Ok(containers.iter().map(describe).collect())
     }
 
+    fn list_compose_mounts(&self, request: &SurveyRequest) -> Result<Vec<ComposeMount>, VolumeError> {
+        if matches!(self.0, Endpoint::Tcp(_)) && request.sources.iter().any(|source| is_bind_path(source)) {
+            return Err(VolumeError::Refused("the agent cannot see the paths of an engine on TCP".to_owned()));
+        }
+        // A task inherits the label of the project from an image that Compose has built, but not this one.
+        let containers: Vec<Value> = self.list("/containers/json?all=1&", r#"{"label":["com.docker.compose.oneoff=False"]}"#)?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let mut mounts = Vec::new();
+        for container in &containers {
+            let label = |name: &str| &container["Labels"][format!("com.docker.compose.{name}")];
+            if *label("project") == request.project || *label("project.working_dir") == request.folder {
+                mounts.extend(container["Mounts"].as_array().into_iter().flatten().map(|mount| ComposeMount {
+                    service: text(label("service")),
+                    source: text(&mount[if mount["Type"] == "volume" { "Name" } else { "Source" }]),
+                    target: text(&mount["Destination"]),
+                    has_running_writer: is_running(container) && mount["RW"] == true,
+                }));
+            }
+        }
+        Ok(mounts)
+    }
+
     fn remove_container(&self, id: &str) -> Result<(), VolumeError> {
         self.fetch::<Value>(Method::DELETE, &format!("/containers/{}", percent_encode(id))).map(drop)
     }
+}
+
+fn is_running(container: &Value) -> bool {
+    !matches!(container["State"].as_str(), Some("created" | "exited" | "dead" | "removing"))
 }
 
 /// Blocks. Returns `None` for a missing object and for an empty response.

@@ -16,6 +16,8 @@ pub const REQUEST_HEAD_BYTES_MAX: usize = 2 << 20;
 pub const REQUEST_HEADERS_MAX: usize = 512;
 /// Limits the body of an API request.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// The data of a config is shorter than this, as in Docker.
+pub const CONFIG_BYTES_END: usize = 1_024_000;
 /// Limits an operator's batch. A service update stores the new spec, its template and the previous spec.
 pub const OPERATOR_BATCH_BYTES_MAX: usize = 16 << 20;
 /// Limits all other batches. The planner rewrites an operator's objects and adds its own fields.

@@ -11,6 +11,7 @@ use std::{
     io::{self, Read, Write},
     ops::Range,
 };
+use swarm_types::deploy::{NodeSurvey, SurveyRequest};
 
 /// A `POST` with an upgrade to this path of a node's gateway opens the stream.
 pub const STREAM_PATH: &str = "/swarm/volume-stream";
@@ -28,6 +29,7 @@ pub enum Request {
         filters: String,
         with_sizes: bool,
     },
+    Survey(SurveyRequest),
     /// Also removes the stopped containers of tasks that hold the volume.
     Remove {
         volume: String,
@@ -82,6 +84,7 @@ pub enum Message {
     /// The last message of the node.
     Outcome(Result),
     Volumes(Vec<ListedVolume>),
+    Survey(NodeSurvey),
     /// The node begins an export or an import.
     Accepted {
         is_in_use: bool,

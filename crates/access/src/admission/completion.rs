@@ -51,7 +51,7 @@ pub(super) fn complete(state: &State, policy: &StackPolicy, template: &mut TaskS
     }
 }
 
-fn required_constraints(policy: &StackPolicy) -> impl Iterator<Item = &str> {
+pub(super) fn required_constraints(policy: &StackPolicy) -> impl Iterator<Item = &str> {
     let no_managers = (!policy.grants.has(GrantKind::Managers, "")).then_some(NO_MANAGERS);
     policy.constraints.iter().map(String::as_str).chain(no_managers)
 }

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use swarm_planner::is_on_node;
 use swarm_state::Task;
 use swarm_types::{
-    Labels, NetworkCreate, PayloadSpec, ROUTE_LABEL, STACK_LABEL, ServiceSpec, StackPolicyId,
+    Labels, Mount, MountType, NetworkCreate, PayloadSpec, ROUTE_LABEL, STACK_LABEL, ServiceSpec, StackPolicyId,
     access::{API_LABEL, Grant, GrantKind, Grants, ServiceAccount, StackCheck, StackPolicy, Violation, stack_of},
 };
 
@@ -64,6 +64,19 @@ impl<'a> Admission<'a> {
             (Some(stack), _) => format!("{principal} has no rights for stack {stack}"),
         };
         Err(Denial(reason))
+    }
+
+    /// Whether a task of the stack may read this path or volume. Only then may a deployer learn which nodes have it.
+    #[must_use]
+    pub fn may_read(&self, source: &str) -> bool {
+        let kind = if swarm_types::claims::is_bind_path(source) { MountType::Bind } else { MountType::Volume };
+        let mount = Mount { kind, source: source.to_owned(), read_only: true, ..Mount::default() };
+        self.list(String::new(), Origin::Request, |checker| mounts::check_mount(checker, &mount)).is_empty()
+    }
+
+    /// Returns the constraints that admission adds to each service.
+    pub fn required_constraints(&self) -> impl Iterator<Item = &str> {
+        completion::required_constraints(&self.policy)
     }
 
     pub(crate) fn of_stack(view: &'a View, stack: &str) -> Self {

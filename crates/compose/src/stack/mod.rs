@@ -91,7 +91,7 @@ impl Project {
         let configs = payloads::for_stack(&context, payloads::CONFIGS)?;
         Ok(Stack {
             has_inline_secret: self.has_inline_secret(),
-            spec: StackSpec { networks, secrets, configs, services },
+            spec: StackSpec { networks, secrets, configs, services, project: None },
             secret_sources: payloads::secret_sources(&context)?,
             host_address_ports: HostAddressPorts::for_stack(&context)?,
             builds: build::for_stack(&context)?,

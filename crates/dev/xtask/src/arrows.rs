@@ -44,7 +44,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
     ("swarm-proxy", &["swarm-types", "swarm-metrics", "swarm-protocol", "swarm-routing"]),
     ("swarm-dataplane", &["swarm-files", "swarm-types"]),
-    ("swarm-volumes", &["swarm-files"]),
+    ("swarm-volumes", &["swarm-types", "swarm-files"]),
     ("swarm-client", &["swarm-types", "swarm-engine-api"]),
     ("swarm-hosts", &["swarm-types", "swarm-engine-api", "swarm-client"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),

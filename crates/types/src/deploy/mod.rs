@@ -5,6 +5,7 @@ mod compose;
 mod diff;
 mod obstacles;
 mod plan;
+mod project;
 mod request;
 mod status;
 
@@ -14,5 +15,6 @@ pub use compose::*;
 pub use diff::*;
 pub use obstacles::*;
 pub use plan::*;
+pub use project::*;
 pub use request::*;
 pub use status::*;

@@ -12,6 +12,9 @@ pub struct StackSpec {
     pub secrets: Vec<PayloadSpec>,
     pub configs: Vec<PayloadSpec>,
     pub services: Vec<StackServiceSpec>,
+    /// With it, the manager searches the nodes for the data of the mounts, and adapts the services.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<super::ComposeProject>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]

@@ -7,6 +7,7 @@ use crate::{
 use serde::Deserialize;
 use std::{fs, path::PathBuf};
 use swarm_files::ignore_not_found;
+use swarm_types::deploy::{ComposeMount, SurveyRequest};
 
 pub trait Engine: Send + Sync {
     fn list_volumes(&self, filters: &str) -> Result<Vec<EngineVolume>>;
@@ -17,6 +18,8 @@ pub trait Engine: Send + Sync {
     fn remove_volume(&self, name: &str) -> Result;
     /// Includes stopped containers.
     fn list_users(&self, volume: &str) -> Result<Vec<Container>>;
+    /// Covers the containers with the name or the folder of the project, including stopped ones.
+    fn list_compose_mounts(&self, request: &SurveyRequest) -> Result<Vec<ComposeMount>>;
     /// Fails if the container runs.
     fn remove_container(&self, id: &str) -> Result;
 }

@@ -7,6 +7,7 @@ mod list;
 mod moves;
 mod receipt;
 mod staging;
+mod survey;
 
 pub use engine::{Container, Engine, EngineVolume};
 pub use exchange::{last_exchange_attempt, replaced_volume_name, replaced_volume_origin};
@@ -84,6 +85,7 @@ impl NodeVolumes {
         let engine = &*self.engine;
         match request {
             Request::List { filters, with_sizes } => channel.send(Message::Volumes(list::list_volumes(engine, filters, *with_sizes)?)),
+            Request::Survey(request) => channel.send(Message::Survey(survey::survey_project(engine, request)?)),
             Request::Remove { volume } => remove_unused(engine, volume),
             Request::Export { volume } => export(engine, channel, volume),
             Request::Import { volume, labels } => import(engine, channel, volume, labels),
@@ -95,7 +97,7 @@ impl NodeVolumes {
 
     fn lock_for<'a>(&'a self, request: &'a Request) -> Result<Option<VolumeLock<'a>>> {
         match request {
-            Request::List { .. } => Ok(None),
+            Request::List { .. } | Request::Survey(_) => Ok(None),
             Request::Export { volume } => check_name(volume).map(|()| None),
             Request::Remove { volume }
             | Request::Import { volume, .. }

@@ -56,6 +56,10 @@ impl Engine for Arc<FakeEngine> {
         Ok(self.users.lock().unwrap().clone())
     }
 
+    fn list_compose_mounts(&self, _: &swarm_types::deploy::SurveyRequest) -> Result<Vec<swarm_types::deploy::ComposeMount>> {
+        Ok(Vec::new())
+    }
+
     fn remove_container(&self, id: &str) -> Result {
         self.users.lock().unwrap().retain(|user| user.id != id);
         Ok(())

@@ -57,7 +57,7 @@ impl PayloadKind for SecretId {
 impl PayloadKind for ConfigId {
     const NOUN: &'static str = "config";
     const GRANT: GrantKind = GrantKind::Config;
-    const BYTES_LIMIT: usize = 1_024_000;
+    const BYTES_LIMIT: usize = swarm_types::limits::CONFIG_BYTES_END;
     const HAS_DRIVER: bool = false;
     const FILTERS: &'static [&'static str] = &["id", "label", "name"];
 

@@ -250,7 +250,7 @@ fn creation(kind: ObjectKind, name: &str, fields: Vec<FieldChange>) -> ObjectCha
 /// Returns the order of the services. The rules for a deployer precede all staging, so that no error reveals an object of another stack.
 fn check_request(view: &View, stack: &str, request: &DeployRequest) -> ApiResult<Vec<usize>> {
     require_stack(view, stack)?;
-    let StackSpec { networks, secrets, configs, services } = &request.stack;
+    let StackSpec { networks, secrets, configs, services, project: _ } = &request.stack;
     if networks.len() + secrets.len() + configs.len() + services.len() > STACK_OBJECTS_MAX {
         return Err(ApiError::TooManyItems { items: "objects", limit: STACK_OBJECTS_MAX });
     }

@@ -33,12 +33,12 @@ pub(crate) struct VolumeStream {
 }
 
 impl VolumeStream {
-    /// Only a list works while the cluster forbids remote access, because it reaches no data.
+    /// Only a list and a survey work while the cluster forbids remote access, because they reach no data.
     pub(crate) async fn open(streams: &NodeStreams, node: NodeId, request: Request) -> Result<Self, VolumeError> {
         let (chunks_tx, to_node) = chunk_channel();
         let query = OpenStreamQuery { node, wait: true };
         let from_node = match request {
-            Request::List { .. } => streams.call(query, None, to_node).await,
+            Request::List { .. } | Request::Survey(_) => streams.call(query, None, to_node).await,
             _ => streams.open(query, to_node).await,
         };
         let hostname = streams.store.state().hostname(node);

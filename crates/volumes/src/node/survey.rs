@@ -1,0 +1,76 @@
+//! Reports which paths and volumes of a Compose project this node has. Reads no file.
+
+use super::Engine;
+use crate::{error::Result, messages::check_name};
+use std::{
+    fs,
+    io::{self, ErrorKind},
+    os::unix::fs::MetadataExt as _,
+    path::Path,
+};
+use swarm_types::{
+    claims::is_bind_path,
+    deploy::{NodeSurvey, SourceContent, SurveyRequest, is_placeholder},
+};
+
+pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Result<NodeSurvey> {
+    let mut survey = NodeSurvey {
+        folder_inode: find_metadata(Path::new(&request.folder))?.map(|folder| folder.ino()),
+        mounts: engine.list_compose_mounts(request)?,
+        ..NodeSurvey::default()
+    };
+    for source in request.sources.iter().chain(survey.mounts.iter().map(|mount| &mount.source)) {
+        let content =
+            if is_bind_path(source) { observe_path(Path::new(source), request.follows_links)? } else { observe_volume(engine, source)? };
+        survey.sources.extend(content.map(|content| (source.clone(), content)));
+    }
+    Ok(survey)
+}
+
+fn observe_volume(engine: &dyn Engine, name: &str) -> Result<Option<SourceContent>> {
+    if check_name(name).is_err() {
+        return Ok(None);
+    }
+    Ok(match engine.inspect_volume(name)? {
+        // The agent may not see the engine's files.
+        Some(volume) if volume.is_plain() => observe_path(&volume.mountpoint, true)?.or(Some(SourceContent::Filled)),
+        volume => volume.map(|_| SourceContent::Remote),
+    })
+}
+
+fn observe_path(path: &Path, follows_links: bool) -> io::Result<Option<SourceContent>> {
+    if !follows_links && path.ancestors().any(Path::is_symlink) {
+        return Ok(Some(SourceContent::Filled));
+    }
+    let Some(metadata) = find_metadata(path)? else { return Ok(None) };
+    // A folder that cannot be listed, as on NFS without root's rights, may hold data.
+    let is_empty = metadata.is_dir()
+        && fs::read_dir(path).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|entry| is_placeholder(&entry.file_name()))));
+    Ok(Some(if is_empty { SourceContent::Empty } else { SourceContent::Filled }))
+}
+
+/// The engine could not mount a path that root cannot reach either.
+fn find_metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
+    match fs::metadata(path) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied) => Ok(None),
+        result => result.map(Some).map_err(|error| io::Error::other(format!("{}: {error}", path.display()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use SourceContent::{Empty, Filled};
+
+    #[test]
+    fn a_link_reveals_its_target_only_on_request() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().canonicalize().unwrap();
+        fs::create_dir(root.join("data")).unwrap();
+        fs::write(root.join("data/.gitkeep"), "").unwrap();
+        std::os::unix::fs::symlink("data", root.join("link")).unwrap();
+        let observe = |follows| ["data", "none", "link", "link/none"].map(|name| observe_path(&root.join(name), follows).unwrap());
+        assert_eq!(observe(true), [Some(Empty), None, Some(Empty), None]);
+        assert_eq!(observe(false), [Some(Empty), None, Some(Filled), Some(Filled)]);
+    }
+}
