@@ -5,6 +5,7 @@ mod elections;
 mod history;
 mod obstacles;
 mod order;
+mod project;
 mod rollbacks;
 mod verdicts;
 mod world;

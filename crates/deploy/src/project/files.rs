@@ -1,0 +1,88 @@
+//! Turns the files of a relative bind into configs.
+
+use super::mounts::{object_name, stack_mounts};
+use std::path::{Path, PathBuf};
+use swarm_types::{
+    ConfigReference, ContainerSpec, Driver, FileTarget, Mount, MountType, PayloadSpec, STACK_LABEL, TmpfsOptions,
+    deploy::{ProjectFile, RelativeBind, StackSpec},
+};
+
+/// A config needs data. This template yields none.
+const EMPTY_TEMPLATE: &[u8] = br#"{{""}}"#;
+/// The folder holds only the mount points of its files.
+const FOLDER_BYTES: i64 = 1 << 20;
+/// Each file is a mount of each container that has its bind.
+const FILE_MOUNTS_MAX: usize = 2000;
+
+/// Replaces each bind of `source`. An error says why the files cannot travel.
+pub(super) fn replace_with_configs(stack: &str, spec: &mut StackSpec, source: &str, bind: &RelativeBind) -> Result<(), String> {
+    let containers = spec.services.iter().filter_map(|service| service.spec.task_template.container_spec.as_ref());
+    let present: usize = containers.map(|container| container.configs.len() + container.mounts.len()).sum();
+    if present + bind.files.len() * stack_mounts(spec).filter(|(_, mount)| mount.source == source).count() > FILE_MOUNTS_MAX {
+        return Err(format!("the services would mount more than {FILE_MOUNTS_MAX} files"));
+    }
+    for container in spec.services.iter_mut().filter_map(|service| service.spec.task_template.container_spec.as_mut()) {
+        while let Some(index) = container.mounts.iter().position(|mount| mount.kind == MountType::Bind && mount.source == source) {
+            let target = container.mounts.remove(index).target;
+            mount_files(stack, container, Path::new(&target), bind);
+        }
+    }
+    for file in &bind.files {
+        let name = config_name(stack, bind, file);
+        let Some(data) = file.data.as_ref().filter(|_| spec.configs.iter().all(|config| config.name != name)) else { continue };
+        spec.configs.push(PayloadSpec {
+            name,
+            labels: [(STACK_LABEL.to_owned(), stack.to_owned())].into(),
+            data: if data.is_empty() { EMPTY_TEMPLATE.to_vec().into() } else { data.clone() },
+            driver: None,
+            templating: data.is_empty().then(|| Driver { name: "golang".to_owned(), ..Driver::default() }),
+        });
+    }
+    Ok(())
+}
+
+/// An empty file has another name, because a config keeps its template driver.
+pub(super) fn config_name(stack: &str, bind: &RelativeBind, file: &ProjectFile) -> String {
+    let suffix = if file.data.as_ref().is_some_and(|data| data.is_empty()) { "//" } else { "" };
+    object_name(stack, &(join(Path::new(&bind.path), file) + suffix))
+}
+
+fn mount_files(stack: &str, container: &mut ContainerSpec, target: &Path, bind: &RelativeBind) {
+    let files = container.configs.iter().flat_map(|it| &it.file).chain(container.secrets.iter().flat_map(|it| &it.file));
+    let others = container.mounts.iter().map(|mount| &mount.target).chain(files.map(|file| &file.name));
+    // A deeper mount hides the files below it.
+    let deeper = Vec::from_iter(others.map(PathBuf::from).filter(|other| other.starts_with(target)));
+    if bind.files.iter().any(|file| !file.path.is_empty()) {
+        container.mounts.push(read_only_folder(target.display().to_string()));
+    }
+    for file in &bind.files {
+        let name = join(target, file);
+        if deeper.iter().any(|other| Path::new(&name).starts_with(other)) {
+            continue;
+        }
+        if file.data.is_none() {
+            container.mounts.push(read_only_folder(name));
+            continue;
+        }
+        // The owner of a public file differs between clients, and would restart the tasks for nothing.
+        let is_public = file.mode & 0o004 != 0;
+        let [uid, gid] = [file.uid, file.gid].map(|id| if is_public { 0 } else { id }.to_string());
+        let mode = if is_public && file.mode & 0o100 != 0 { 0o555 } else { file.mode & 0o555 };
+        let config_name = config_name(stack, bind, file);
+        container.configs.push(ConfigReference {
+            file: Some(FileTarget { name, uid, gid, mode }),
+            config_name,
+            ..ConfigReference::default()
+        });
+    }
+}
+
+/// Hides the files of the image, as a bind does. A new file fails at once, instead of vanishing with its task.
+fn read_only_folder(target: String) -> Mount {
+    let tmpfs_options = Some(TmpfsOptions { size_bytes: FOLDER_BYTES, mode: 0o755, ..TmpfsOptions::default() });
+    Mount { kind: MountType::Tmpfs, target, read_only: true, tmpfs_options, ..Mount::default() }
+}
+
+fn join(base: &Path, file: &ProjectFile) -> String {
+    PathBuf::from_iter(base.join(&file.path).components()).display().to_string()
+}

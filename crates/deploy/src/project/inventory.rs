@@ -1,0 +1,214 @@
+//! Joins what the state and the nodes know about the data of a project, as far as the client may learn it.
+
+use super::mounts::{mounts_of, object_name, source_of, stack_mounts};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_access::{Admission, View};
+use swarm_planner::Constraint;
+use swarm_state::{State, VolumeCopy};
+use swarm_types::{
+    Labels, NodeId, STACK_LABEL, ServiceSpec,
+    access::stack_of,
+    claims::{Storage, is_bind_path},
+    deploy::{ComposeMount, ComposeProject, NodeSurvey, SourceContent, StackSpec, SurveyRequest},
+    sidecar::primary_name,
+};
+
+/// Starts the constraint that keeps a service with its binds. A worker chooses its host name, but not its id.
+pub(super) const NODE_CONSTRAINT: &str = "node.id==";
+/// Bounds the work of each node, and the comparisons of all mounts with each other.
+const ITEMS_MAX: usize = 1000;
+const PATH_BYTES_MAX: usize = 1024;
+/// A message names at most this many nodes.
+const NAMED_NODES_MAX: usize = 5;
+
+/// An error says why the node has sent no survey.
+pub type Surveys = BTreeMap<NodeId, Result<NodeSurvey, String>>;
+
+/// Returns `None` if the plan needs no node.
+#[must_use]
+pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<SurveyRequest> {
+    let project = spec.project.as_ref()?;
+    let inventory = Inventory::new(view, stack, project, spec).ok()?;
+    let mounts = stack_mounts(spec).map(|(_, mount)| mount).chain(inventory.deployed.values().flat_map(|spec| mounts_of(spec)));
+    let sources = mounts.filter(|mount| Storage::of(mount).is_some()).map(|mount| source_of(mount).to_owned());
+    let sources = sources
+        .chain(project.volume_keys.iter().map(|key| format!("{}_{key}", project.name)))
+        .chain(project.relative_binds.values().map(|bind| object_name(stack, &bind.path)));
+    let sources = BTreeSet::from_iter(sources.filter(|source| inventory.may_read(source)));
+    let is_admin = inventory.admission.is_none();
+    // A new service may find an anonymous volume.
+    let is_needed = !sources.is_empty() || spec.services.iter().any(|service| !inventory.deployed.contains_key(&*service.spec.name));
+    let folder = if is_admin { project.folder.clone() } else { String::new() };
+    is_needed.then(|| SurveyRequest { project: project.name.clone(), folder, sources, follows_links: is_admin })
+}
+
+pub(super) struct Inventory<'a> {
+    pub(super) state: &'a State,
+    pub(super) stack: &'a str,
+    pub(super) project: &'a ComposeProject,
+    /// The services of the stack, by name.
+    pub(super) deployed: BTreeMap<&'a str, &'a ServiceSpec>,
+    pub(super) compose_mounts: Vec<(NodeId, &'a ComposeMount)>,
+    /// The node that has the client's folder. It may be silent.
+    pub(super) project_node: Option<NodeId>,
+    pub(super) silent: BTreeMap<NodeId, &'a str>,
+    contents: BTreeMap<&'a str, BTreeMap<NodeId, SourceContent>>,
+    /// By the name of a service of the file.
+    pub(super) allowed_nodes: BTreeMap<String, BTreeSet<NodeId>>,
+    admission: Option<Admission<'a>>,
+}
+
+impl<'a> Inventory<'a> {
+    pub(super) fn new(view: &'a View, stack: &'a str, project: &'a ComposeProject, spec: &StackSpec) -> Result<Self, String> {
+        check_size(project, spec)?;
+        let labels = Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]);
+        let admission = Admission::of(view, &labels, None).map_err(|denial| denial.0)?;
+        let state = &view.state;
+        let deployed = state.services().map(|service| &*service.current.spec).filter(|spec| stack_of(&spec.labels) == Some(stack));
+        let allowed_nodes = spec.services.iter().map(|service| {
+            let own = service.spec.task_template.placement.iter().flat_map(|placement| &placement.constraints).map(String::as_str);
+            // Admission reports a malformed one.
+            let texts = own.chain(admission.iter().flat_map(|admission| admission.required_constraints()));
+            let constraints = Vec::from_iter(texts.filter_map(|text| Constraint::parse(text).ok()));
+            let nodes = state.nodes().filter(|node| constraints.iter().all(|constraint| constraint.matches(node)));
+            (service.spec.name.clone(), nodes.map(|node| node.id()).collect())
+        });
+        Ok(Self {
+            state,
+            stack,
+            project,
+            deployed: deployed.map(|spec| (spec.name.as_str(), spec)).collect(),
+            compose_mounts: Vec::new(),
+            project_node: None,
+            silent: BTreeMap::new(),
+            contents: BTreeMap::new(),
+            allowed_nodes: allowed_nodes.collect(),
+            admission,
+        })
+    }
+
+    pub(super) fn with_surveys(mut self, surveys: &'a Surveys) -> Self {
+        let is_admin = self.admission.is_none();
+        for (node, survey) in surveys {
+            let has_folder = match survey {
+                Ok(survey) => !is_admin || survey.folder_inode == Some(self.project.folder_inode),
+                // A host that has joined again leaves a silent node with its name.
+                Err(_) => self.project_node.is_none(),
+            };
+            if has_folder && self.state.hostname(*node) == self.project.hostname {
+                self.project_node = Some(*node);
+            }
+            match survey {
+                Ok(survey) => self.add_survey(*node, survey),
+                Err(reason) => self.silent.extend([(*node, if is_admin { reason.as_str() } else { "no response" })]),
+            }
+        }
+        self
+    }
+
+    fn add_survey(&mut self, node: NodeId, survey: &'a NodeSurvey) {
+        for (source, content) in &survey.sources {
+            if self.may_read(source) {
+                self.contents.entry(source).or_default().insert(node, *content);
+            }
+        }
+        let mounts = survey.mounts.iter().filter(|mount| self.contents.contains_key(&*mount.source));
+        self.compose_mounts.extend(mounts.take(ITEMS_MAX).map(|mount| (node, mount)));
+    }
+
+    /// A template has no single source.
+    pub(super) fn may_read(&self, source: &str) -> bool {
+        !source.is_empty() && !source.contains("{{") && self.admission.as_ref().is_none_or(|admission| admission.may_read(source))
+    }
+
+    pub(super) fn nodes_with(&self, source: &str, content: SourceContent) -> BTreeSet<NodeId> {
+        self.contents.get(source).into_iter().flatten().filter(|(_, own)| **own == content).map(|(node, _)| *node).collect()
+    }
+
+    pub(super) fn exists_on(&self, source: &str, node: NodeId) -> bool {
+        self.contents.get(source).is_some_and(|nodes| nodes.contains_key(&node))
+    }
+
+    /// Whether the surveys prove that no node has it.
+    pub(super) fn is_missing(&self, source: &str) -> bool {
+        self.may_read(source) && self.silent.is_empty() && !self.contents.contains_key(source)
+    }
+
+    pub(super) fn has_data(&self, source: &str) -> bool {
+        self.contents.get(source).is_some_and(|nodes| nodes.values().any(|content| *content != SourceContent::Empty))
+            || !self.recorded_homes(source).is_empty()
+    }
+
+    /// Prefers the copies that the stack uses. Many stacks bind a path such as `/var/log`, so the binds of others do not count.
+    pub(super) fn recorded_homes(&self, source: &str) -> BTreeSet<NodeId> {
+        let Some(record) = self.state.volumes().named(source).filter(|_| self.may_read(source)) else { return BTreeSet::new() };
+        let is_own = |copy: &VolumeCopy| copy.slots.keys().any(|service| self.key_of(service).is_some());
+        let is_usable = |copy: &VolumeCopy| !is_bind_path(source) || record.is_pinned && copy.slots.is_empty();
+        let has_own = record.homes().any(|(_, copy)| is_own(copy));
+        record.homes().filter(|(_, copy)| if has_own { is_own(copy) } else { is_usable(copy) }).map(|(node, _)| node).collect()
+    }
+
+    /// Two stacks from one folder must not both take the data of its project.
+    pub(super) fn is_of_other_stack(&self, source: &str) -> bool {
+        self.state.volumes().named(source).is_some_and(|record| !record.stack.is_empty() && record.stack != self.stack)
+            || self.has_other_writer(source)
+    }
+
+    pub(super) fn has_other_writer(&self, source: &str) -> bool {
+        let specs = self.state.services().map(|service| &service.current.spec);
+        let mut others = specs.filter(|spec| stack_of(&spec.labels).is_some_and(|stack| stack != self.stack));
+        others.any(|spec| mounts_of(spec).any(|mount| !mount.read_only && source_of(mount) == source))
+    }
+
+    pub(super) fn deployed_users(&self, source: &str) -> Vec<&'a ServiceSpec> {
+        self.deployed.values().copied().filter(|spec| mounts_of(spec).any(|mount| source_of(mount) == source)).collect()
+    }
+
+    /// Returns the node to which an earlier deployment has tied the service.
+    pub(super) fn deployed_node(&self, service: &ServiceSpec) -> Option<NodeId> {
+        let placement = self.deployed.get(&*owner_name(service))?.task_template.placement.as_ref()?;
+        placement.constraints.iter().find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
+    }
+
+    pub(super) fn allows(&self, service: &ServiceSpec, node: NodeId) -> bool {
+        self.allowed_nodes.get(&service.name).is_some_and(|nodes| nodes.contains(&node))
+    }
+
+    /// The name of a service has no dots.
+    pub(super) fn is_service(&self, spec: &ServiceSpec, key: &str) -> bool {
+        self.key_of(&spec.name).is_some_and(|own| own == key.replace('.', "-"))
+    }
+
+    /// Removes the prefix of the stack.
+    pub(super) fn key_of<'n>(&self, name: &'n str) -> Option<&'n str> {
+        name.strip_prefix(self.stack)?.strip_prefix('_')
+    }
+
+    pub(super) fn describe_nodes(&self, nodes: &BTreeSet<NodeId>) -> String {
+        let names = BTreeSet::from_iter(nodes.iter().take(NAMED_NODES_MAX).map(|node| self.state.hostname(*node)));
+        format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, Vec::from_iter(names).join(", "))
+    }
+}
+
+/// A primary chooses the node for its sidecars.
+pub(super) fn owner_name(spec: &ServiceSpec) -> String {
+    primary_name(&spec.labels).unwrap_or_else(|| spec.name.clone())
+}
+
+fn check_size(project: &ComposeProject, spec: &StackSpec) -> Result<(), String> {
+    let mounts = || stack_mounts(spec).map(|(_, mount)| mount);
+    let constraints = spec.services.iter().filter_map(|it| it.spec.task_template.placement.as_ref()).map(|it| it.constraints.len());
+    let counts = [mounts().count(), spec.services.len(), constraints.sum(), project.volume_keys.len(), project.relative_binds.len()];
+    let mut paths = mounts()
+        .flat_map(|mount| [&mount.source, &mount.target])
+        .chain(project.relative_binds.values().flat_map(|bind| bind.files.iter().map(|file| &file.path).chain([&bind.path])))
+        .chain(spec.services.iter().map(|service| &service.spec.name))
+        .chain([&project.name, &project.folder]);
+    if counts.into_iter().any(|count| count > ITEMS_MAX) || paths.any(|path| path.len() > PATH_BYTES_MAX) {
+        return Err(format!(
+            "with --compose, a stack has at most {ITEMS_MAX} each of services, mounts and constraints, \
+             and a path has at most {PATH_BYTES_MAX} bytes"
+        ));
+    }
+    Ok(())
+}

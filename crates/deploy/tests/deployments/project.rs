@@ -1,0 +1,190 @@
+//! Tests what the mounts of a Compose project become. The stack is `shop`, and the project is `app` in `/app`.
+
+use serde_json::json;
+use std::sync::Arc;
+use swarm_access::{Principal, View};
+use swarm_deploy::*;
+use swarm_state::{Batch, Change, Object, State};
+use swarm_types::{access::UserRole, deploy::*, *};
+
+const LAPTOP: &str = "laptop";
+
+struct Fixture {
+    view: View,
+    surveys: Surveys,
+    folder: &'static str,
+}
+
+fn node(number: u8) -> NodeId {
+    NodeId::from_random([number; 16])
+}
+
+impl Fixture {
+    fn with_data(sources: &[(u8, &str)]) -> Self {
+        let view = View { state: State::default(), principal: Principal::local() };
+        let mut fixture = Self { view, surveys: Surveys::new(), folder: "/app" };
+        for number in 1..=3 {
+            let stored = swarm_fixtures::ready_node(node(number), &format!("n{number}"), Timestamp::default());
+            fixture.apply(vec![Change::create(Object::Node(Arc::new(stored)))]);
+            let sources = sources.iter().filter(|it| it.0 == number).map(|it| (it.1.to_owned(), SourceContent::Filled)).collect();
+            fixture.surveys.insert(node(number), Ok(NodeSurvey { folder_inode: Some(0), sources, mounts: Vec::new() }));
+        }
+        fixture
+    }
+
+    fn apply(&mut self, changes: Vec<Change>) {
+        let state = &mut self.view.state;
+        let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes };
+        state.apply(state.applied() + 1, vec![batch]).results.remove(0).expect("the batch applies");
+    }
+
+    fn survey(&mut self, number: u8) -> &mut NodeSurvey {
+        self.surveys.get_mut(&node(number)).and_then(|survey| survey.as_mut().ok()).expect("the node responds")
+    }
+
+    /// Parses the sources of the services `s0`, `s1` and so on, such as `./site:ro data; /srv`. The client has `./site` and `./big`.
+    fn parse(&self, host: &str, file: &str) -> StackSpec {
+        let mut project =
+            ComposeProject { name: self.folder[1..].into(), folder: self.folder.into(), hostname: host.into(), ..Default::default() };
+        let mut stack = StackSpec::default();
+        for (number, line) in file.split(';').enumerate() {
+            let mounts = line.split_whitespace().enumerate().map(|(index, word)| {
+                let path = word.trim_end_matches(":ro");
+                let mut source = path.replacen('.', self.folder, 1);
+                if path.starts_with('.') {
+                    let file = ProjectFile { path: "index".into(), data: Some(vec![1].into()), mode: 0o644, ..Default::default() };
+                    let files = Vec::from_iter((path == "./site").then_some(file));
+                    let obstacle = (path == "./big").then(|| "it is big".to_owned());
+                    project.relative_binds.insert(source.clone(), RelativeBind { path: path.into(), files, obstacle });
+                } else if !path.starts_with('/') {
+                    project.volume_keys.insert(std::mem::replace(&mut source, format!("shop_{path}")));
+                }
+                let bind_options = source.starts_with('/').then(|| BindOptions { create_mountpoint: true, ..Default::default() });
+                let kind = if bind_options.is_some() { MountType::Bind } else { MountType::Volume };
+                Mount { kind, source, target: format!("/{index}"), read_only: path != word, bind_options, ..Mount::default() }
+            });
+            let template = json!({"ContainerSpec": {"Image": "a", "Mounts": Vec::from_iter(mounts)}});
+            let spec = json!({"Name": format!("shop_s{number}"), "Labels": {STACK_LABEL: "shop", COMPOSE_LABEL: "true"}, "TaskTemplate": template});
+            stack.services.push(StackServiceSpec { spec: serde_json::from_value(spec).expect("a spec"), depends_on: Vec::new() });
+        }
+        StackSpec { project: Some(project), ..stack }
+    }
+
+    /// A `part` that starts with `error` expects a refusal.
+    #[track_caller]
+    fn expect(&self, host: &str, file: &str, part: &str) -> StackSpec {
+        let mut stack = self.parse(host, file);
+        let plan = plan_project(&self.view, "shop", &mut stack, &self.surveys);
+        let errors = Vec::from_iter(plan.errors.iter().chain(&plan.running_writer).cloned());
+        let (lines, text) = part.strip_prefix("error ").map_or((&plan.notes, part), |text| (&errors, text));
+        assert!(lines.join("\n").contains(text) && errors.is_empty() == (text == part), "{file} from {host}: {plan:#?}");
+        stack
+    }
+
+    fn store(&mut self, stack: &StackSpec) {
+        for (number, service) in (1..).zip(&stack.services) {
+            self.apply(swarm_planner::new_service(service.spec.clone(), Timestamp::default(), &mut || [number; 16]).1);
+        }
+    }
+}
+
+#[test]
+fn a_first_deployment_follows_the_data() {
+    for (data, host, file, part) in [
+        (&[][..], "n2", "./db", "./db: is created as an empty folder on node n2"),
+        (&[], LAPTOP, "./db", "./db: becomes the volume shop_db-"),
+        (&[], LAPTOP, "./site", "./site: travels read-only as 1 config"),
+        (&[], LAPTOP, "./big", "error cannot travel to the nodes, because it is big"),
+        (&[], LAPTOP, "./db; ./db/wal", "error lies inside ./db"),
+        (&[(2, "/app/big")], "n2", "./big:ro", "stays a bind on node n2"),
+        (&[(3, "/app/db")], LAPTOP, "./db", "stays a bind on node n3"),
+        (&[(3, "/app/db")], "n1", "./db", "stays a bind on node n3"),
+        (&[(3, "/srv")], "n1", "/srv:ro data; data /new", "/new: is created as an empty folder on node n3"),
+        (&[(3, "/srv")], "n1", "/srv:ro; /srv/new", "/srv/new: is created as an empty folder on node n3"),
+        (&[(2, "/srv"), (3, "/srv")], "n3", "/srv", "on node n3"),
+        (&[(2, "/srv"), (3, "/srv")], "n1", "/srv", "error /srv has data on nodes n2, n3"),
+        (&[(2, "/a"), (3, "/b")], "n1", "/a /b", "error /a is on node n2, /b is on node n3"),
+        (&[(3, "app_data")], "n1", "data", "volume app_data: has data on node n3"),
+        (&[(3, "app_data"), (2, "app_data")], "n1", "data", "error has data on nodes n2, n3"),
+        (&[(3, "app_data"), (2, "shop_data")], "n1", "data", "error both app_data and shop_data have data"),
+    ] {
+        Fixture::with_data(data).expect(host, file, part);
+    }
+}
+
+#[test]
+fn the_containers_of_compose_lead_to_their_data() {
+    let anonymous = "a".repeat(64);
+    for (source, file) in [("/opt/app/db", "./db"), ("other_data", "data"), (&anonymous, "")] {
+        let mut fixture = Fixture::with_data(&[(3, source)]);
+        fixture.survey(3).mounts.push(ComposeMount {
+            service: "s0".into(),
+            source: source.into(),
+            target: "/0".into(),
+            has_running_writer: true,
+        });
+        fixture.expect(LAPTOP, file, "error run `docker compose stop`");
+        fixture.survey(3).mounts[0].has_running_writer = false;
+        let first = fixture.expect(LAPTOP, file, "on node n3");
+        fixture.store(&first);
+        fixture.survey(3).mounts.clear();
+        assert_eq!(fixture.expect(LAPTOP, file, source), first);
+    }
+}
+
+#[test]
+fn a_later_deployment_keeps_the_data_from_anywhere_and_without_its_node() {
+    let file = "./db; data; /srv";
+    for first_host in ["n2", LAPTOP] {
+        let mut fixture = Fixture::with_data(&[(2, "app_data"), (2, "/srv")]);
+        let first = fixture.expect(first_host, file, "");
+        fixture.store(&first);
+        fixture.survey(2).sources.insert("/app/db".into(), SourceContent::Empty);
+        for _ in ["up", "down"] {
+            for (host, folder) in [("n2", "/app"), ("n1", "/app"), ("n2", "/clone"), ("n1", "/clone"), (LAPTOP, "/clone")] {
+                fixture.folder = folder;
+                assert_eq!(fixture.expect(host, file, ""), first, "{first_host}, then {host}:{folder}");
+            }
+            fixture.surveys.insert(node(2), Err("down".into()));
+        }
+        for (old, (mut plain, is_kept)) in
+            first.services.iter().zip(fixture.parse(LAPTOP, file).services.into_iter().zip([false, false, true]))
+        {
+            plain.spec.labels.remove(COMPOSE_LABEL);
+            assert_eq!(check_project_data_kept(&old.spec, &plain.spec).is_ok(), is_kept);
+        }
+    }
+}
+
+#[test]
+fn new_data_waits_for_a_silent_node() {
+    let mut fixture = Fixture::with_data(&[]);
+    fixture.surveys.insert(node(3), Err("down".into()));
+    for (host, file) in [("n1", "data"), ("n1", "/srv"), (LAPTOP, "./db"), ("n3", "./db")] {
+        fixture.expect(host, file, "error node n3 may have data");
+    }
+    fixture.expect("n1", "./db", "on node n1");
+}
+
+#[test]
+fn a_second_stack_leaves_the_volume_to_the_first() {
+    let mut fixture = Fixture::with_data(&[(3, "app_data")]);
+    let mut first = fixture.expect("n1", "data", "app_data");
+    first.services[0].spec.labels.insert(STACK_LABEL.into(), "other".into());
+    fixture.store(&first);
+    assert!(!format!("{:?}", fixture.expect("n1", "data", "another stack has taken")).contains("app_data"));
+}
+
+#[test]
+fn a_deployer_learns_nothing_without_a_grant() {
+    let [without, with] = [&[][..], &[(1, "/app/db"), (2, "/srv"), (3, "app_data")]].map(|data| {
+        let Fixture { mut view, surveys, .. } = Fixture::with_data(data);
+        view.principal.rights.role = UserRole::Deployer;
+        let mut stack = Fixture::with_data(data).parse("n1", "./db; /srv; data");
+        let request = survey_request(&view, "shop", &stack).unwrap();
+        assert!(request.folder.is_empty() && request.sources.iter().all(|source| source.starts_with("shop_")), "{request:?}");
+        let plan = plan_project(&view, "shop", &mut stack, &surveys);
+        format!("{plan:?} {stack:?}")
+    });
+    assert!(without == with && with.contains("--volume app_data") && with.contains("becomes the volume"), "{without}\n{with}");
+}
