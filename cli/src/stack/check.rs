@@ -41,8 +41,14 @@ pub(super) fn grantable_options(access: StackHostAccess) -> Vec<HostOption> {
 
 fn to_request(stack: &Stack) -> StackCheck {
     let without_data = |spec: &PayloadSpec| PayloadSpec { data: Default::default(), ..spec.clone() };
+    let mut services: Vec<_> = stack.spec.services.iter().map(|service| service.spec.clone()).collect();
+    // Without a grant, a relative bind of a project becomes configs or a volume.
+    let is_relative = |source: &str| stack.spec.project.as_ref().is_some_and(|project| project.relative_binds.contains_key(source));
+    for container in services.iter_mut().filter_map(|spec| spec.task_template.container_spec.as_mut()) {
+        container.mounts.retain(|mount| !is_relative(&mount.source));
+    }
     StackCheck {
-        services: stack.spec.services.iter().map(|service| service.spec.clone()).collect(),
+        services,
         networks: stack.spec.networks.clone(),
         secrets: stack.spec.secrets.iter().map(without_data).collect(),
         configs: stack.spec.configs.iter().map(without_data).collect(),

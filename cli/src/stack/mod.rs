@@ -11,6 +11,7 @@ mod ls;
 mod plan;
 mod pretty;
 mod progress;
+mod project_files;
 mod quota;
 mod request;
 mod rm;

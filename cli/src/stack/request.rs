@@ -37,6 +37,7 @@ impl RequestFlags {
     /// Loads the files, and builds or pins the images.
     pub(super) async fn prepare(&self, name: &str, is_quiet: bool, cli: &Cli) -> CliResult<PreparedRequest> {
         let (mut stack, source) = self.files.load_stack(name, |access| access.options, cli).await?;
+        stack.spec.project.as_mut().map_or(Ok(()), super::project_files::read_project_files)?;
         if self.build.unwrap_or_default() {
             build::build_images(&mut stack, is_quiet, cli).await?;
         } else {

@@ -146,7 +146,7 @@ fn stack_config_output_deploys_from_any_directory() {
     let run = daemon.run(&format!("stack config -c {path}"));
     let elsewhere = tempfile::tempdir().expect("the temp directory is writable");
     let run = daemon.run(&format!("stack deploy --detach=true --resolve-image never -c {} s", file(&elsewhere, &run.out)));
-    assert_eq!(run, CliOutput::ok("Creating service s_web\n"));
+    assert!(run.code == 0 && run.err.ends_with("would differ: the nodes of volumes and binds\n"), "{run:?}");
     let container = &last_body(&daemon)["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"];
     assert_eq!(container["Args"], json!(["a", "$b"]));
     assert_eq!(container["Mounts"][0]["Source"], json!(dir.path().join("d")));

@@ -159,7 +159,7 @@ fn a_stack_contains_the_objects_that_its_services_use() {
     assert_eq!(config.templating.as_ref().map(|driver| driver.name.as_str()), Some("golang"));
     let job = stack.spec.services.iter().find(|service| service.spec.name == "s_job").expect("job");
     assert!(serde_json_of(&job.spec.mode).contains(r#"{"ReplicatedJob":{"MaxConcurrent":2,"TotalCompletions":2}}"#));
-    let differences = "would differ: quotes, comments or variables in env_file; relative binds; the nodes of volumes and binds";
+    let differences = "would differ: quotes, comments or variables in env_file; relative binds";
     assert!(matches!(&stack.warnings[..], [only] if only.ends_with(differences)), "{:?}", stack.warnings);
 }
 

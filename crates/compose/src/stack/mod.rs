@@ -12,6 +12,7 @@ mod mounts;
 mod networks;
 mod payloads;
 pub(crate) mod ports;
+mod project_data;
 mod service;
 mod sidecar;
 pub(crate) mod unsupported;
@@ -89,9 +90,10 @@ impl Project {
         let networks = networks::for_stack(&context)?;
         let secrets = payloads::for_stack(&context, payloads::SECRETS)?;
         let configs = payloads::for_stack(&context, payloads::CONFIGS)?;
+        let project = project_data::describe_project(&context, &services)?;
         Ok(Stack {
             has_inline_secret: self.has_inline_secret(),
-            spec: StackSpec { networks, secrets, configs, services, project: None },
+            spec: StackSpec { networks, secrets, configs, services, project },
             secret_sources: payloads::secret_sources(&context)?,
             host_address_ports: HostAddressPorts::for_stack(&context)?,
             builds: build::for_stack(&context)?,

@@ -5,9 +5,10 @@ use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use crate::short::volume::IGNORED_OPTIONS;
+use swarm_types::claims::Storage;
 use swarm_types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
-/// Only the first has an effect.
+/// Only the first has an effect, and with `--compose` the second.
 const BIND_KEYS: [&str; 4] = ["propagation", "create_host_path", "recursive", "selinux"];
 /// None has an effect on an anonymous volume.
 const VOLUME_KEYS: [&str; 4] = ["nocopy", "subpath", "labels", "selinux"];
@@ -18,12 +19,13 @@ pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<
 }
 
 /// Returns the mount options that have no effect.
-pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
+pub(super) fn ignored_keys(context: &StackContext<'_>, service: &Node<'_>) -> Result<Vec<String>> {
     let mounts = service.get("volumes").map_or_else(|| Ok(Vec::new()), |volumes| volumes.items())?;
     let of_mount = |mount: &Node<'_>| {
         let mut ignored = mount.present_keys("volumes", &["cluster"]);
         let of_volume: &[&str] = if mount.get("source").is_some() { &["labels", "selinux"] } else { &VOLUME_KEYS };
-        for (section, keys) in [("bind", &BIND_KEYS[1..]), ("volume", of_volume), ("tmpfs", &["mode"])] {
+        for (section, keys) in [("bind", &BIND_KEYS[1 + usize::from(context.is_compose())..]), ("volume", of_volume), ("tmpfs", &["mode"])]
+        {
             ignored.extend(mount.get(section).map(|node| node.present_keys(&format!("volumes.{section}"), keys)).unwrap_or_default());
         }
         ignored
@@ -89,7 +91,14 @@ fn bind(context: &StackContext<'_>, node: &Node<'_>, mount: Mount) -> Result<Mou
         Ok(propagation.map(|propagation| BindOptions { propagation, ..BindOptions::default() }))
     });
     let bind_options = options.transpose()?.flatten();
-    Ok(Mount { source: context.project.host_path(&mount.source, context.load_options), bind_options, ..mount })
+    let mut mount = Mount { source: context.project.host_path(&mount.source, context.load_options), bind_options, ..mount };
+    // A folder in the place of a socket, a device or a file of the system would damage the host.
+    let may_be_folder = Storage::of(&mount) == Some(Storage::Bind);
+    let option = node.get("bind").and_then(|bind| bind.get("create_host_path"));
+    if context.is_compose() && option.map_or(Ok(may_be_folder), |option| option.boolean())? {
+        mount.bind_options.get_or_insert_default().create_mountpoint = true;
+    }
+    Ok(mount)
 }
 
 fn volume(context: &StackContext<'_>, key: &str, node: &Node<'_>, mut mount: Mount) -> Result<Mount> {

@@ -170,7 +170,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
         );
         ignored.extend(super::networks::ignored_keys(service)?);
         ignored.extend(super::deploy::ignored_keys(service)?);
-        ignored.extend(super::mounts::ignored_keys(service)?);
+        ignored.extend(super::mounts::ignored_keys(context, service)?);
         ignored.extend(super::ports::ignored_keys(service)?);
         ignored.extend(super::sidecar::ignored_keys(service));
         ignored.extend(super::compose_keys::ignored_keys(context, service)?);

@@ -408,6 +408,10 @@ fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, s
     check_canary_sidecars(&view.state, spec)?;
     check_sidecar_group(view, spec, existing.map(|service| &*service.current.spec))?;
     existing.filter(|_| step.is_none()).map_or(Ok(()), |service| bound_ports::check_stays_bound(&service.current.spec, spec))?;
+    // A rollback returns to the data of its revision, and must not fail halfway.
+    if let Some(old) = existing.filter(|_| !matches!(step, Some(StackStep::Restore(..)))) {
+        swarm_deploy::check_project_data_kept(&old.current.spec, spec).map_err(ApiError::invalid_stack)?;
+    }
     if step.is_some() { Ok(()) } else { routes::admission::check_service(view, spec, existing) }
 }
 

@@ -12,13 +12,14 @@ use crate::api::{
     services::host_access::describe_fallback_access,
     stack_policy,
     status::{ApiResult, json},
+    volumes::survey::survey_nodes,
 };
 use http::StatusCode;
 use std::collections::BTreeMap;
 use swarm_access::View;
 use swarm_deploy::{
-    DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision, delete_stack, deploy_order, describe_removal,
-    describe_service, diff_payloads, is_deployed, plan_rollback, start_deployment,
+    DeploymentOptions, LeaderTime, StackWriter, Surveys, advance_deployment, capture_revision, delete_stack, deploy_order,
+    describe_removal, describe_service, diff_payloads, is_deployed, plan_rollback, start_deployment,
 };
 use swarm_state::{DeploymentAuthor, Object, StackRevision};
 use swarm_types::{
@@ -44,8 +45,16 @@ pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> A
     let body: DeployRequest = request.json()?;
     let name = &request.target;
     let services = &body.stack.services;
+    let surveys = match body.stack.project {
+        Some(_) => {
+            let view = request.authorize(linearizable_state(&context.store).await?)?;
+            require_stack(&view, name)?;
+            survey_nodes(context, &view, name, &body.stack).await?
+        }
+        None => Surveys::new(),
+    };
     let plan_write = |view: &View| {
-        let run = dry_run(context, view, name, &body).accept()?;
+        let run = dry_run(context, view, name, body.clone(), &surveys).accept()?;
         let dependencies: BTreeMap<_, _> = services.iter().map(|service| (&service.spec.name, &service.depends_on)).collect();
         let mut revision = capture_revision(&run.outcome, name, &mut rand::random::<[u8; 16]>);
         revision.services.retain(|service| !body.prune || dependencies.contains_key(&service.spec.name));

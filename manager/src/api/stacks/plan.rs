@@ -13,6 +13,7 @@ use crate::api::{
     stack_policy,
     status::{ApiResult, json},
     summaries::run_in_turn,
+    volumes::survey::survey_nodes,
 };
 use http::StatusCode;
 use std::{
@@ -20,7 +21,7 @@ use std::{
     sync::Arc,
 };
 use swarm_access::{Admission, Denial, View, check_new_payload_data, check_stack};
-use swarm_deploy::{as_added, deploy_order, describe_removal, describe_service, takes_over};
+use swarm_deploy::{Surveys, as_added, deploy_order, describe_removal, describe_service, plan_project, takes_over};
 use swarm_planner::{contested_sticky_data, make_payload_current, preview_placement};
 use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
@@ -39,10 +40,12 @@ pub(in crate::api) const STACK_OBJECTS_MAX: usize = 2000;
 pub(in crate::api) async fn plan(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     require_stack(view, &request.target)?;
+    let body: DeployRequest = request.json()?;
+    let surveys = survey_nodes(context, view, &request.target, &body.stack).await?;
     let request = request.clone();
     let own_view = view.clone();
     run_in_turn(context, &view.principal, move |context, _| {
-        let mut plan = dry_run(context, &own_view, &request.target, &request.json()?).plan;
+        let mut plan = dry_run(context, &own_view, &request.target, body, &surveys).plan;
         if own_view.state.stacks().named(&request.target).is_some_and(|stack| !stack.deployment.outcome.is_final()) {
             plan.warnings.push("a deployment of this stack is running; the plan starts from the steps that it has taken".to_owned());
         }
@@ -62,7 +65,7 @@ pub(super) fn require_stack(view: &View, stack: &str) -> ApiResult<()> {
 
 pub(in crate::api) struct DryRun<'a> {
     pub(in crate::api) plan: StackPlan,
-    /// Holds only the networks, secrets and configs.
+    /// Holds only the networks, secrets, configs and records of volumes.
     pub(in crate::api) prepared: Staging<'a>,
     /// Has an entry for each secret and config of the request.
     pub(in crate::api) versions: PayloadVersions,
@@ -72,10 +75,24 @@ pub(in crate::api) struct DryRun<'a> {
     refusal: Option<StatusCode>,
 }
 
-pub(in crate::api) fn dry_run<'a>(context: &'a Context, view: &View, stack: &str, request: &DeployRequest) -> DryRun<'a> {
+pub(in crate::api) fn dry_run<'a>(
+    context: &'a Context,
+    view: &View,
+    stack: &str,
+    mut request: DeployRequest,
+    surveys: &Surveys,
+) -> DryRun<'a> {
     let prepared = Staging::new(context, view, stack);
     let mut run =
         DryRun { plan: StackPlan::default(), prepared, versions: PayloadVersions::new(), outcome: view.state.clone(), refusal: None };
+    let project = plan_project(view, stack, &mut request.stack, surveys);
+    run.plan.warnings = project.notes;
+    let result = match project.errors.is_empty() {
+        true => run.prepared.add(Vec::new(), project.changes),
+        false => Err(ApiError::invalid_stack(project.errors.join("\n"))),
+    };
+    let Some(()) = run.record(result) else { return run };
+    let request = &request;
     let Some(order) = run.record(check_request(view, stack, request)) else { return run };
     run.plan.base = describe_base(&view.state, stack);
     for network in &request.stack.networks {
@@ -92,6 +109,7 @@ pub(in crate::api) fn dry_run<'a>(context: &'a Context, view: &View, stack: &str
     if run.refusal.is_none() {
         run.stage_services(view, request, &order);
     }
+    run.record(project.running_writer.map(ApiError::invalid_stack).map_or(Ok(()), Err));
     run
 }
 

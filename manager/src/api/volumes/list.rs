@@ -97,13 +97,13 @@ async fn list_visible(context: &Context, view: &View, filters: &str, with_sizes:
 }
 
 /// Measures nothing, because a node would read the volumes of all stacks. The error of a node may name them too.
-async fn ask_nodes_within_limits(context: &Context, View { state, principal }: &View, filters: &str) -> ApiResult<NodeLists> {
+async fn ask_nodes_within_limits(context: &Context, view: &View, filters: &str) -> ApiResult<NodeLists> {
+    let state = &view.state;
     if filters.len() > FILTER_BYTES_MAX {
         return Err(ApiError::TooManyItems { items: "bytes in the filters", limit: FILTER_BYTES_MAX });
     }
     Filters::parse(filters, &["dangling", "driver", "label", "name"])?;
-    let quota = &context.node_access.as_ref().ok_or(ApiError::NotReady)?.volume_lists;
-    let _reservation = quota.reserve(ClientGroup::of(state, principal), 1).ok_or(ApiError::TooMany("open lists of volumes"))?;
+    let _reservation = reserve_list(context, view)?;
     let lists = ask_nodes(context, state, filters, false).await?;
     let hide_error = |node| VolumeError::Refused(format!("node {} has not listed its volumes", state.hostname(node)));
     Ok(lists.into_iter().map(|(node, list)| (node, list.map_err(|_| hide_error(node)))).collect())
@@ -111,17 +111,33 @@ async fn ask_nodes_within_limits(context: &Context, View { state, principal }: &
 
 pub(super) async fn ask_nodes(context: &Context, state: &State, filters: &str, with_sizes: bool) -> ApiResult<NodeLists> {
     let streams = streams(context)?;
-    let deadline = Instant::now() + LIST_TIMEOUT;
-    let ask = |(node, hostname): (NodeId, String)| async move {
-        let list = match timeout_at(deadline, list_volumes(streams, node, filters, with_sizes)).await {
-            Ok(Ok(list)) if list.len() > VOLUMES_PER_NODE_MAX => Err(VolumeError::Refused(format!("node {hostname} has too many volumes"))),
-            list => list.unwrap_or_else(|_| Err(silent(&hostname))),
-        };
-        (node, list)
+    let ask = |node| async move {
+        let list = list_volumes(streams, node, filters, with_sizes).await?;
+        if list.len() > VOLUMES_PER_NODE_MAX {
+            return Err(VolumeError::Refused(format!("node {} has too many volumes", state.hostname(node))));
+        }
+        Ok(list)
     };
-    let nodes = state.nodes().map(|node| (node.id(), node.api.description.hostname.clone()));
-    let registered: Vec<_> = nodes.filter(|(_, hostname)| !hostname.is_empty()).collect();
-    Ok(stream::iter(registered).map(ask).buffer_unordered(CONCURRENT_NODES_MAX).collect().await)
+    Ok(ask_each_node(state, ask).await)
+}
+
+/// Counts the request of a limited client until the result is dropped.
+pub(super) fn reserve_list(context: &Context, View { state, principal }: &View) -> ApiResult<impl Send> {
+    let quota = &context.node_access.as_ref().ok_or(ApiError::NotReady)?.volume_lists;
+    quota.reserve(ClientGroup::of(state, principal), 1).ok_or(ApiError::TooMany("open lists of volumes"))
+}
+
+pub(super) async fn ask_each_node<T, F: Future<Output = Result<T, VolumeError>>>(
+    state: &State,
+    ask: impl Fn(NodeId) -> F,
+) -> BTreeMap<NodeId, Result<T, VolumeError>> {
+    let deadline = Instant::now() + LIST_TIMEOUT;
+    let mut requests = Vec::new();
+    for node in state.nodes().filter(|node| !node.api.description.hostname.is_empty()).map(|node| node.id()) {
+        let request = timeout_at(deadline, ask(node));
+        requests.push(async move { (node, request.await.unwrap_or_else(|_| Err(silent(&state.hostname(node))))) });
+    }
+    stream::iter(requests).buffer_unordered(CONCURRENT_NODES_MAX).collect().await
 }
 
 /// Returns the recorded copies that their nodes have not listed. A bind has a row only while it has a problem.

@@ -4,6 +4,7 @@ pub(super) mod archive;
 pub(super) mod copies;
 pub(super) mod list;
 pub(super) mod records;
+pub(super) mod survey;
 
 use super::{ApiError, Context, status::ApiResult};
 use crate::node_streams::NodeStreams;

@@ -12,7 +12,11 @@ use hyper_util::rt::TokioIo;
 use std::time::Duration;
 use swarm_protocol::node_stream::OpenStreamQuery;
 use swarm_rpc::node_stream::ByteStream;
-use swarm_types::{NodeId, limits::truncate_status_text};
+use swarm_types::{
+    NodeId,
+    deploy::{NodeSurvey, SurveyRequest},
+    limits::truncate_status_text,
+};
 use swarm_volumes::{ListedVolume, MESSAGE_BYTES_MAX, Message, Request, STREAM_PATH, VolumeError};
 use tokio::{
     io::{ReadHalf, WriteHalf},
@@ -138,6 +142,12 @@ pub(crate) async fn list_volumes(
         stream.reader.wait_for_success().await.map(|()| volumes)
     };
     timeout(LIST_TIMEOUT, list).await.map_err(|_| silent(&streams.store.state().hostname(node)))?
+}
+
+pub(crate) async fn survey_project(streams: &NodeStreams, node: NodeId, request: SurveyRequest) -> Result<NodeSurvey, VolumeError> {
+    let mut stream = VolumeStream::open(streams, node, Request::Survey(request)).await?;
+    let Message::Survey(survey) = stream.reader.receive().await? else { return Err(VolumeError::unexpected_message()) };
+    stream.reader.wait_for_success().await.map(|()| survey)
 }
 
 /// Returns the engine's filters for the local volumes whose names contain one of `names`.
