@@ -2,6 +2,7 @@
 //!
 //! `make test-long PART=compose` runs it. `SWARM_COMPOSE_TOOLS` names the folder with `docker-compose` and `traefik`.
 
+use super::compose_data;
 use anyhow::{Context, Result, ensure};
 use std::net::Ipv4Addr;
 use swarm_testkit::{Cluster, DockerRelease, Output, Request, Testbed, bin_dir, repository_root, run_with_timeout};
@@ -47,6 +48,8 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a second deployment remembers the mode, and runs nothing again", redeployment_changes_nothing),
     ("an update by docker and a rollback keep the port on its address", port_stays_bound),
     ("a deployment from elsewhere gives the same responses", remote_stack_responds),
+    ("a stack takes the databases that Compose has left on a node", compose_data::stack_takes_the_data_of_compose),
+    ("another folder, a rollback and a drain keep those databases", compose_data::later_commands_keep_the_data),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -70,7 +73,7 @@ fn set_up() -> Result<Cluster> {
 }
 
 /// Runs a script with the tools and `swarm` in its path. `$PROJECT` is the folder of the application.
-fn run_script(cluster: &Cluster, number: u8, script: &str) -> Result<Output> {
+pub(super) fn run_script(cluster: &Cluster, number: u8, script: &str) -> Result<Output> {
     let host = cluster.host(number);
     let url = if number == COMPOSE_HOST { host.docker_url() } else { cluster.agent(number).url() };
     let path = format!("{}:{}", bin_dir()?.display(), std::env::var(TOOLS_VARIABLE)?);

@@ -2,6 +2,7 @@
 
 pub(crate) mod clients;
 pub(crate) mod compose_app;
+mod compose_data;
 pub(crate) mod conformance;
 pub(crate) mod docker_cli;
 pub(crate) mod docker_py;

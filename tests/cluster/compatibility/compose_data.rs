@@ -1,0 +1,68 @@
+//! Takes PostgreSQL from `docker compose up` on a node into a stack with another name. These checks run in the scenario of `compose_app.rs`.
+
+use super::compose_app::run_script;
+use crate::workloads::volume_data::{POSTGRES, query};
+use anyhow::{Result, ensure};
+use serde_json::json;
+use swarm_testkit::Cluster;
+use swarm_tests::services::{swarm_stdout, wait_for_no_containers};
+use swarm_tests::{LONG_TIMEOUT, walkthrough::load_image};
+
+const DATA_HOST: u8 = 2;
+const DEPLOY: &str = "swarm stack deploy --resolve-image never ledger";
+/// The keys of the services, and their mounts.
+const DATABASES: [(&str, &str); 3] =
+    [("named", "data:/var/lib/postgresql"), ("bound", "./db:/var/lib/postgresql"), ("anonymous", "/var/lib/postgresql")];
+
+pub(super) fn stack_takes_the_data_of_compose(cluster: &Cluster) -> Result<()> {
+    load_image(cluster, "postgres")?;
+    let compose = |script: &str| {
+        let engine = cluster.host(DATA_HOST).docker_url();
+        run_script(cluster, DATA_HOST, &format!("export DOCKER_HOST={engine}; {}; {script}", write_project("/srv/books")))?.ok()
+    };
+    compose("mkdir -m 777 db; docker-compose up --detach")?;
+    for (key, _) in DATABASES {
+        let statement = format!(r#"docker-compose exec -T {key} psql -c "create table origin as select '{key}'""#);
+        cluster.until("the database", LONG_TIMEOUT, || compose(&statement))?;
+    }
+    expect(cluster, "/srv/clone/books", "--compose", 1, "run `docker compose stop`")?;
+    compose("docker-compose stop")?;
+    expect(cluster, "/srv/clone/books", "--compose", 0, "uses the existing volume books_data")?;
+    expect_rows(cluster)
+}
+
+pub(super) fn later_commands_keep_the_data(cluster: &Cluster) -> Result<()> {
+    expect(cluster, "/srv/renamed", "", 0, "uses the existing path /srv/books/db")?;
+    expect_rows(cluster)?;
+    expect(cluster, "/srv/renamed", "--compose=false -c compose.yaml", 1, "would no longer have the data in books_data")?;
+    swarm_stdout(cluster, "stack rollback ledger")?;
+    swarm_stdout(cluster, &format!("node update --availability drain h{DATA_HOST}"))?;
+    wait_for_no_containers(cluster, &["ledger_named", "ledger_bound", "ledger_anonymous"], LONG_TIMEOUT)?;
+    swarm_stdout(cluster, &format!("node update --availability active h{DATA_HOST}"))?;
+    expect_rows(cluster)?;
+    swarm_stdout(cluster, "stack rm ledger")?;
+    expect(cluster, "/srv/renamed", "--compose", 1, "its service has data in /srv/books/db")
+}
+
+/// Each folder gives the tasks another environment.
+fn write_project(folder: &str) -> String {
+    let mut file = json!({"volumes": {"data": {}}});
+    for (key, mount) in DATABASES {
+        file["services"][key] = json!({"image": POSTGRES, "volumes": [mount], "environment": {"FOLDER": folder}});
+    }
+    format!("mkdir -p {folder}; cd {folder}; echo '{file}' >compose.yaml")
+}
+
+fn expect(cluster: &Cluster, folder: &str, flags: &str, code: i32, message: &str) -> Result<()> {
+    let output = run_script(cluster, 1, &format!("{}; {DEPLOY} {flags}", write_project(folder)))?;
+    ensure!(output.code() == Some(code) && output.stderr.contains(message), "{output}");
+    Ok(())
+}
+
+fn expect_rows(cluster: &Cluster) -> Result<()> {
+    for (key, _) in DATABASES {
+        let found = query(cluster, &format!("ledger_{key}"), "table origin")?;
+        ensure!(found == (DATA_HOST, [key.to_owned()].into()), "{found:?}");
+    }
+    Ok(())
+}
