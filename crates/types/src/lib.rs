@@ -51,7 +51,8 @@ pub use node::*;
 pub use objects::dns_zone::{DnsProvider, DnsVariables, DnsZoneSpec, DnsZoneStatus, InvalidDnsZone};
 pub use objects::metadata::{Labels, STACK_IMAGE_LABEL, STACK_LABEL, Version, is_default};
 pub use objects::proxy::{
-    AcmeSpec, CERTIFICATE_LABEL, DefaultEntryPoints, EntryPoint, EntryPoints, HttpsRedirect, ProxySpec, ROUTE_LABEL, is_request_label,
+    AcmeSpec, CERTIFICATE_LABEL, DefaultEntryPoints, DefinitionOption, EntryPoint, EntryPoints, HttpsRedirect, ProxySpec, ROUTE_LABEL,
+    is_request_label,
 };
 pub use objects::tunnel::TunnelEndpoint;
 pub use objects::{container, mount, network, node, payload, service, swarm, task, task_spec};

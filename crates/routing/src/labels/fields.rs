@@ -3,6 +3,7 @@
 use super::report::Report;
 use crate::spelling::suggestion;
 use std::{fmt::Display, num::NonZeroU16, str::FromStr};
+use swarm_types::{DefinitionOption, Labels, ProxySpec};
 
 #[derive(Clone, Copy)]
 pub(super) struct Field<'a> {
@@ -141,6 +142,13 @@ impl<'a, 'r> Fields<'a, 'r> {
         }
         self.defect
     }
+}
+
+/// Returns the fields of each middleware or transport in the proxy's settings.
+pub(super) fn group_fields(options: Option<&Labels>) -> impl Iterator<Item = (&str, Vec<Field<'_>>)> {
+    ProxySpec::group_definitions(options).into_iter().map(|(name, options)| {
+        (name, options.into_iter().map(|DefinitionOption { label, key, value }| Field { label, key, value: value.trim() }).collect())
+    })
 }
 
 pub(super) fn split_list(value: &str) -> impl Iterator<Item = &str> {

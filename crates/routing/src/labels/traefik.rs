@@ -1,7 +1,7 @@
 //! Sorts the `traefik.*` labels of a service into routers, load balancers and middlewares.
 
 use super::{
-    fields::{Field, Fields, parse_bool},
+    fields::{Field, Fields, group_fields, parse_bool},
     load_balancer::{LoadBalancer, read_load_balancer},
     middlewares::{MiddlewareDefinition, read_middleware},
     report::Report,
@@ -68,13 +68,9 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
 
 /// Reads the middlewares in the settings. Their names include the provider.
 pub(crate) fn read_proxy_middlewares<'a>(proxy: &'a ProxySpec, report: &mut Report) -> BTreeMap<String, MiddlewareDefinition<'a>> {
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for (label, value) in proxy.middlewares.iter().flatten() {
-        if let Some((name, key)) = ProxySpec::split_middleware_key(label) {
-            groups.entry(name).or_default().push(Field { label, key, value: value.trim() });
-        }
-    }
-    groups.into_iter().map(|(name, fields)| (name.to_owned(), read_middleware(name, &fields, proxy, report))).collect()
+    group_fields(proxy.middlewares.as_ref())
+        .map(|(name, fields)| (name.to_owned(), read_middleware(name, &fields, proxy, report)))
+        .collect()
 }
 
 /// Names the middlewares in the settings that close their routes, and the options without effect.

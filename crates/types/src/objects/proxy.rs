@@ -3,7 +3,7 @@
 use crate::{Labels, text_enum::text_enum};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A secret with this label holds a certificate chain and its private key in PEM, which the proxy serves.
 pub const CERTIFICATE_LABEL: &str = "swarm.certificate";
@@ -45,14 +45,30 @@ pub struct ProxySpec {
     /// without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub middlewares: Option<Labels>,
+    /// The same for Traefik's `serversTransports`, as `NAME@file.OPTION`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transports: Option<Labels>,
+}
+
+/// One option of a middleware or a transport in the settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct DefinitionOption<'a> {
+    pub label: &'a str,
+    /// The end of `label`, after the name.
+    pub key: &'a str,
+    pub value: &'a str,
 }
 
 impl ProxySpec {
+    /// The name in `transports` for the load balancers that name none.
+    pub const DEFAULT_TRANSPORT: &str = "default@internal";
+
     /// Keeps the `stored` settings that an older client omits. The first settings of a swarm get the defaults of this release.
     pub fn inherit(&mut self, stored: Option<&Self>) {
         if let Some(stored) = stored {
             self.entry_points = self.entry_points.take().or_else(|| stored.entry_points.clone());
             self.middlewares = self.middlewares.take().or_else(|| stored.middlewares.clone());
+            self.transports = self.transports.take().or_else(|| stored.transports.clone());
         } else {
             self.entry_points.get_or_insert_default().default.get_or_insert(DefaultEntryPoints::Both);
         }
@@ -64,32 +80,45 @@ impl ProxySpec {
         self.entry_points.as_ref().unwrap_or(&UNSET)
     }
 
-    /// Returns `NAME@PROVIDER` of each middleware in the settings.
+    /// Groups `middlewares` or `transports` by `NAME@PROVIDER`.
     #[must_use]
-    pub fn middleware_names(&self) -> BTreeSet<&str> {
-        self.middlewares.iter().flatten().filter_map(|(key, _)| Some(Self::split_middleware_key(key)?.0)).collect()
-    }
-
-    /// Splits a key of `middlewares` into `NAME@PROVIDER` and `TYPE.OPTION`.
-    #[must_use]
-    pub fn split_middleware_key(key: &str) -> Option<(&str, &str)> {
-        let (name, rest) = key.split_once('@')?;
-        let (provider, option) = rest.split_once('.')?;
-        let is_name = !name.is_empty() && !name.contains(char::is_uppercase);
-        (is_name && matches!(provider, "file" | "swarm")).then(|| (&key[..=name.len() + provider.len()], option))
-    }
-
-    pub fn remove_middleware(&mut self, name: &str) {
-        if let Some(options) = &mut self.middlewares {
-            options.retain(|key, _| Self::split_middleware_key(key).is_none_or(|(own, _)| own != name));
+    pub fn group_definitions(options: Option<&Labels>) -> BTreeMap<&str, Vec<DefinitionOption<'_>>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (label, value) in options.into_iter().flatten() {
+            if let Some((name, key)) = Self::split_label(label) {
+                groups.entry(name).or_default().push(DefinitionOption { label, key, value });
+            }
         }
+        groups
+    }
+
+    /// Returns `NAME@PROVIDER` and the key of the option.
+    pub(crate) fn split_label(label: &str) -> Option<(&str, &str)> {
+        let (name, rest) = label.split_once('@')?;
+        let (provider, key) = rest.split_once('.')?;
+        let is_name = !name.is_empty() && !name.contains(char::is_uppercase);
+        (is_name && matches!(provider, "file" | "swarm" | "internal")).then(|| (&label[..=name.len() + provider.len()], key))
+    }
+
+    /// Returns the options of all middlewares and transports.
+    pub(crate) fn definition_options(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.middlewares.iter().chain(&self.transports).flatten()
+    }
+
+    /// Removes the middleware, the transport and the TLS options with the name `NAME@PROVIDER`. Returns whether one existed.
+    pub fn remove_definition(&mut self, name: &str) -> bool {
+        let count = self.definition_options().count();
+        for options in self.middlewares.iter_mut().chain(&mut self.transports) {
+            options.retain(|label, _| Self::split_label(label).is_none_or(|(own, _)| own != name));
+        }
+        self.entry_points.as_mut().is_some_and(|settings| settings.tls_options.remove(name)) || self.definition_options().count() < count
     }
 
     /// Whether a manager of 0.1 would drop a guard or a redirect. Without the default `both`, it only serves fewer requests.
     pub(crate) fn needs_release_0_2(&self) -> bool {
         let entry_points = self.entry_points();
         let default = entry_points.default.filter(|default| *default != DefaultEntryPoints::Https);
-        *entry_points != EntryPoints { default, ..EntryPoints::default() } || !self.middleware_names().is_empty()
+        *entry_points != EntryPoints { default, ..EntryPoints::default() } || self.definition_options().next().is_some()
     }
 
     /// Returns both ports in the type of published ports.
@@ -114,6 +143,7 @@ impl Default for ProxySpec {
             acme: AcmeSpec::default(),
             entry_points: None,
             middlewares: None,
+            transports: None,
         }
     }
 }

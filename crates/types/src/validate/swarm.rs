@@ -119,7 +119,7 @@ pub fn check_proxy(proxy: &ProxySpec) -> Result<(), InvalidSwarmSpec> {
     let EntryPoints { http, https, tls_options, .. } = proxy.entry_points();
     let names = [http, https].into_iter().flat_map(|entry_point| entry_point.names.iter().chain(&entry_point.middlewares));
     let names = Vec::from_iter(names.chain(tls_options));
-    let options = || proxy.middlewares.iter().flatten();
+    let options = || proxy.definition_options();
     let rules = [
         (
             names.len() <= 128 && names.iter().all(|name| name.len() <= 128 && name.splitn(2, '@').all(is_word)),
@@ -130,7 +130,7 @@ pub fn check_proxy(proxy: &ProxySpec) -> Result<(), InvalidSwarmSpec> {
             "the two entry points need different names",
         ),
         (
-            options().all(|(key, _)| ProxySpec::split_middleware_key(key).is_some()),
+            options().all(|(key, _)| ProxySpec::split_label(key).is_some()),
             "an option of a middleware must have the form name@file.TYPE.OPTION",
         ),
         (options().map(|(key, value)| key.len() + value.len()).sum::<usize>() <= MIDDLEWARE_BYTES_MAX, "its middlewares exceed 256 KiB"),
