@@ -78,6 +78,11 @@ declare_endpoints! {
     /// List the routes of the reverse proxy with their certificates and problems. Serves `swarm route ls` and `swarm route ca`. The
     /// response has no keys.
     endpoint("GET", "/swarm/routes", "route.list", Right::Read, Read(routes::list)) => list_routes() -> 200 RouteList;
+    /// Store settings, zones and certificates of the proxy in one write. Serves `swarm route import`.
+    /// - `version` (integer): The version of the swarm from which `Proxy` derives.
+    /// - `dry-run` (boolean): Returns the plan and stores nothing.
+    endpoint("POST", "/swarm/routes/import", "route.import", Cluster, Write(|c, r| routes::import::store(c, r).boxed()))
+        => import_routes(RouteImport) -> 200 RouteImportPlan;
     /// Store or replace a DNS zone. Serves `swarm route zone set`. The leader answers the ACME challenge DNS-01 in it.
     endpoint("POST", "/swarm/dns-zones/{id}", "dns-zone.store", Cluster, Write(|c, r| routes::zones::store(c, r).boxed()))
         => store_dns_zone(swarm_types::DnsZoneSpec) -> 200 UpdateResponse;

@@ -176,8 +176,10 @@ pub enum ApiError {
     ExplicitIngress(String),
     #[error("{}", .0.join("; "))]
     Routes(Vec<String>),
-    #[error("the proxy needs port {port}, which service '{service}' publishes; remove that port or choose other ports for the proxy")]
-    ProxyPort { port: u32, service: String },
+    #[error(
+        "the proxy needs port {port}, which service '{service}' publishes; remove that port or choose other ports for the proxy{advice}"
+    )]
+    ProxyPort { port: u32, service: String, advice: &'static str },
     #[error("{kind}{} not found: {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))]
     PayloadsMissing { kind: &'static str, names: Vec<String> },
     #[error("{kind} '{name}' is in use by the following {}: {}", if services.len() == 1 { "service" } else { "services" }, services.join(", "))]

@@ -89,12 +89,16 @@ fn new_swarm(id: ClusterId, request: &InitRequest, roots: &RootBundle, now: Time
     let digest = roots.digest();
     let token = || swarm_pki::JoinToken::new(digest, rand::random()).to_string();
     let pools = &request.default_addr_pool;
+    let mut spec = swarm_types::validate::complete_swarm(request.spec.clone());
+    if let Some(proxy) = &mut spec.proxy {
+        proxy.inherit(None);
+    }
     Swarm {
         id,
         version: Version::default(),
         created_at: now,
         updated_at: now,
-        spec: swarm_types::validate::complete_swarm(request.spec.clone()),
+        spec,
         tls_info: TlsInfo {
             trust_root: info.trust_root,
             cert_issuer_subject: info.cert_issuer_subject,

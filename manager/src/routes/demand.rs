@@ -25,7 +25,7 @@ pub(super) fn routed_names(state: &State, routes: &[Route]) -> RoutedNames {
     names
 }
 
-fn is_certifiable(name: &str) -> bool {
+pub(super) fn is_certifiable(name: &str) -> bool {
     ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok() && !name.contains(char::is_uppercase)
 }
 

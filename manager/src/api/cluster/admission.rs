@@ -35,6 +35,21 @@ pub(in crate::api) struct UpdateSwarm {
     new_root: Option<(NewRoot, Option<String>)>,
 }
 
+impl UpdateSwarm {
+    /// Returns an update that rotates nothing.
+    pub(in crate::api) fn new(spec: SwarmSpec, version: Version) -> Self {
+        Self {
+            spec,
+            version,
+            rotate_worker_token: false,
+            rotate_manager_token: false,
+            rotate_unlock_key: false,
+            now: SystemTime::now(),
+            new_root: None,
+        }
+    }
+}
+
 impl StatelessSteps for UpdateSwarm {
     type Valid = Self;
 
@@ -108,6 +123,9 @@ impl StatefulSteps for UpdateSwarm {
         spec.image_sharing = spec.image_sharing.or(cluster.api.spec.image_sharing);
         spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
         spec.sticky_volumes = spec.sticky_volumes.or(cluster.api.spec.sticky_volumes);
+        if let Some(proxy) = &mut spec.proxy {
+            routes::admission::complete_settings(state, proxy)?;
+        }
         spec.proxy = spec.proxy.or(cluster.api.spec.proxy.take());
         spec.api = spec.api.or(cluster.api.spec.api.take());
         spec.audit = spec.audit.or(cluster.api.spec.audit);

@@ -5,9 +5,13 @@
 use crate::api::{ApiError, status::ApiResult};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
-use swarm_routing::{Excess, Route, RouteSet, check_route_labels, has_routing_labels};
+use swarm_routing::{
+    Excess, Route, RouteSet, check_route_labels, defined_name, defined_objects, find_proxy_middleware, has_routing_labels, is_traefik_image,
+};
 use swarm_state::{Guard, Service, State, Table};
 use swarm_types::{NetworkId, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, ServiceId, ServiceSpec, Severity};
+
+const IMPORT_ADVICE: &str = "; the proxy replaces Traefik, and `swarm route import STACK_FILE` takes over its settings and certificates";
 
 type ErrorsByService = BTreeMap<ServiceId, Vec<String>>;
 
@@ -78,8 +82,8 @@ fn list_errors(state: &State, specs: &[(ServiceId, &ServiceSpec)], compiled: &Ro
     let backends: BTreeSet<_> = compiled.routes.iter().flat_map(Route::all_backends).map(|backend| backend.service).collect();
     let check = |&(id, spec): &(ServiceId, &ServiceSpec)| {
         let taken = find_proxy_port(proxy, spec.claimed_ports());
-        let mut errors =
-            Vec::from_iter(taken.map(|port| format!("port '{port}' is already in use by the proxy; give the service a route instead")));
+        let advice = advise_import(spec).unwrap_or("; give the service a route instead");
+        let mut errors = Vec::from_iter(taken.map(|port| format!("port '{port}' is already in use by the proxy{advice}")));
         let own = compiled.problems.iter().filter(|problem| problem.service == id && problem.severity == Severity::Error);
         errors.extend(own.map(|problem| problem.message.clone()));
         if errors.is_empty() && backends.contains(&id) && !has_overlay(state, spec) {
@@ -91,7 +95,7 @@ fn list_errors(state: &State, specs: &[(ServiceId, &ServiceSpec)], compiled: &Ro
 }
 
 /// Compiles the routes of all services except the `ignored` ones. The `last` specs replace the stored ones, and lose every conflict.
-fn compile_with(view: &View, proxy: &ProxySpec, last: &[(ServiceId, &ServiceSpec)], ignored: &BTreeSet<ServiceId>) -> RouteSet {
+pub(super) fn compile_with(view: &View, proxy: &ProxySpec, last: &[(ServiceId, &ServiceSpec)], ignored: &BTreeSet<ServiceId>) -> RouteSet {
     let skipped: BTreeSet<_> = last.iter().map(|(id, _)| id).chain(ignored).collect();
     let mut others: Vec<_> = view.state.services().filter(|service| !skipped.contains(&service.id)).collect();
     others.sort_by_key(|service| service.created_at);
@@ -115,10 +119,51 @@ pub(in crate::api) fn check_settings(state: &State, proxy: &ProxySpec) -> ApiRes
     }
     for service in state.services() {
         if let Some(port) = find_proxy_port(proxy, service.current.spec.claimed_ports().chain(service.endpoint.ports.iter().cloned())) {
-            return Err(ApiError::ProxyPort { port, service: service.current.spec.name.clone() });
+            let spec = &service.current.spec;
+            return Err(ApiError::ProxyPort { port, service: spec.name.clone(), advice: advise_import(spec).unwrap_or_default() });
         }
     }
     Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
+}
+
+/// Adds the stored settings that the request omits. Rejects a newly undefined middleware of an entry point, which would close all its routes.
+pub(in crate::api) fn complete_settings(state: &State, proxy: &mut ProxySpec) -> ApiResult<()> {
+    let stored = state.cluster().and_then(|cluster| cluster.api.spec.proxy.as_deref());
+    proxy.inherit(stored);
+    let known = stored.map(|stored| list_undefined_defaults(state, stored)).unwrap_or_default();
+    match list_undefined_defaults(state, proxy).difference(&known).next() {
+        Some(name) => Err(ApiError::bad_request(format!(
+            "an entry point needs the middleware {name}; give its file to `swarm route import`, or deploy the service that defines it"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn list_undefined_defaults(state: &State, proxy: &ProxySpec) -> BTreeSet<String> {
+    let configured = ProxySpec::group_definitions(proxy.middlewares.as_ref());
+    let is_in_labels = |name: String| {
+        let shared =
+            state.services().map(|service| &service.current.spec.labels).filter(|labels| state.access().restriction(labels).is_none());
+        shared.flat_map(defined_objects).any(|object| object.strip_prefix("traefik.http.middlewares.") == Some(name.as_str()))
+    };
+    let is_defined = |reference: &str| {
+        find_proxy_middleware(reference, |name| configured.contains_key(name)).is_some()
+            || defined_name(reference).is_some_and(is_in_labels)
+    };
+    let settings = proxy.entry_points();
+    settings.http.middlewares.iter().chain(&settings.https.middlewares).filter(|reference| !is_defined(reference)).cloned().collect()
+}
+
+fn advise_import(spec: &ServiceSpec) -> Option<&'static str> {
+    spec.task_template.container_spec.as_ref().filter(|container| is_traefik_image(&container.image)).map(|_| IMPORT_ADVICE)
+}
+
+fn describe_unused_proxy(spec: &ServiceSpec) -> Option<String> {
+    if spec.labels.contains_key(ROUTE_LABEL) {
+        return Some("the proxy is off, so the routes have no effect; run `swarm update --proxy=on`".to_owned());
+    }
+    let port = find_proxy_port(&ProxySpec::default(), spec.claimed_ports())?;
+    Some(format!("Traefik takes port {port}, which the built-in proxy can serve{}", advise_import(spec)?))
 }
 
 fn find_proxy_port(proxy: &ProxySpec, ports: impl IntoIterator<Item = PortConfig>) -> Option<u32> {
@@ -137,10 +182,7 @@ pub(in crate::api) fn route_warnings(view: &View, service: &Service) -> Vec<Stri
 /// Returns the [`route_warnings`] that the services have once the `pruned` ones are gone.
 pub(in crate::api) fn stack_route_warnings(view: &View, services: &[&Service], pruned: &BTreeSet<ServiceId>) -> Vec<(ServiceId, String)> {
     let Some(proxy) = view.state.proxy() else {
-        let routed = services.iter().filter(|service| service.current.spec.labels.contains_key(ROUTE_LABEL));
-        return routed
-            .map(|s| (s.id, "the proxy is off, so the routes have no effect; run `swarm update --proxy=on`".to_owned()))
-            .collect();
+        return services.iter().filter_map(|service| Some((service.id, describe_unused_proxy(&service.current.spec)?))).collect();
     };
     let has_labels = |spec: &ServiceSpec| {
         has_routing_labels(&spec.labels) || spec.task_template.container_spec.iter().any(|container| has_routing_labels(&container.labels))

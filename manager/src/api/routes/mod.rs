@@ -1,6 +1,7 @@
 //! Lists the routes of the reverse proxy.
 
 pub(super) mod admission;
+pub(super) mod import;
 pub(super) mod zones;
 
 use crate::api::{

@@ -22,20 +22,25 @@ const ZONES_MAX: usize = 32;
 pub(crate) async fn store(context: &Context, request: &ApiRequest) -> ApiResult {
     let spec: DnsZoneSpec = request.json()?;
     let name = &request.target;
-    spec.check(name).map_err(ApiError::bad_request)?;
-    check_dns_variables(&spec).map_err(ApiError::bad_request)?;
     let plan_write = |view: &View| {
         let mut cluster = Cluster::clone(require_cluster(&view.state)?);
-        cluster.dns_zones.insert(name.clone(), spec.clone());
-        if cluster.dns_zones.len() > ZONES_MAX {
-            return Err(ApiError::bad_request(format!("the cluster has at most {ZONES_MAX} DNS zones")));
-        }
+        insert_zone(&mut cluster, name, spec.clone())?;
         Ok(plan_update(cluster, format!("zone {name}, provider {}", spec.provider)))
     };
     commit(context, request, plan_write).await?;
     let is_unused = context.store.state().proxy().is_none_or(|proxy| proxy.acme.email.is_empty());
     let warning = is_unused.then_some("the zone has no effect until you run `swarm update --proxy=on --acme-email ADDRESS`");
     json(StatusCode::OK, &serde_json::json!({"Warnings": Vec::from_iter(warning)}))
+}
+
+pub(in crate::api) fn insert_zone(cluster: &mut Cluster, name: &str, spec: DnsZoneSpec) -> ApiResult<()> {
+    spec.check(name).map_err(ApiError::bad_request)?;
+    check_dns_variables(&spec).map_err(ApiError::bad_request)?;
+    cluster.dns_zones.insert(name.to_owned(), spec);
+    if cluster.dns_zones.len() > ZONES_MAX {
+        return Err(ApiError::bad_request(format!("the cluster has at most {ZONES_MAX} DNS zones")));
+    }
+    Ok(())
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {

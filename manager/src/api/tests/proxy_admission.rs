@@ -3,6 +3,8 @@
 use super::{World, message, node, spec, with};
 use http::StatusCode;
 use serde_json::{Value, json};
+use swarm_pki::ServerCertificate;
+use swarm_types::{DefaultEntryPoints, Payload, Release};
 
 async fn world_with_ingress() -> World {
     let world = World::new();
@@ -87,4 +89,72 @@ async fn the_web_ui_and_a_service_never_share_a_host() {
     assert!(refusal.to_string().contains("the web UI already has the host ui.test"), "{refusal}");
     assert_eq!(world.get("/swarm/routes").await.1["Routes"][1]["Service"], "(web-ui)");
     assert!(world.post("/swarm/login-links", &json!({})).await.1["URLs"][0].as_str().unwrap().starts_with("https://ui.test/ui/login#"));
+}
+
+async fn import(world: &World, query: &str, body: &Value) -> (StatusCode, Value) {
+    let version = world.store.state().cluster().unwrap().api.version.index;
+    world.post(&format!("/swarm/routes/import?version={version}{query}"), body).await
+}
+
+#[tokio::test]
+async fn an_import_stores_everything_or_nothing_and_outlasts_an_older_client() {
+    let world = World::new();
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    let now = std::time::SystemTime::now();
+    let root = ServerCertificate::create_root("test", now).unwrap();
+    let issue = |name, time| {
+        let leaf = ServerCertificate::issue(name, &root.chain, &root.key, time).unwrap();
+        Payload::from(format!("{}{}", leaf.chain, *leaf.key).into_bytes())
+    };
+    let body = json!({
+        "Proxy": {
+            "Enabled": true,
+            "EntryPoints": {"HTTPS": {"Middlewares": ["key@file"]}},
+            "Middlewares": {"key@file.headers.customrequestheaders.x-key": "hidden"},
+        },
+        "Zones": {"a.test": {"Provider": "desec", "Variables": {"DESEC_TOKEN": "hidden"}}},
+        "AcmeCertificates": {"new": issue("a.test", now), "old": issue("b.test", now - std::time::Duration::from_secs(10_000_000))},
+        "Secrets": {"own": issue("c.test", now)},
+    });
+    let applied = world.store.state().applied();
+    for pointer in ["/Proxy/Middlewares", "/Zones/a.test/Variables"] {
+        assert_eq!(import(&world, "", &with(body.clone(), pointer, json!({}))).await.0, StatusCode::BAD_REQUEST, "{pointer}");
+    }
+    let (_, plan) = import(&world, "&dry-run=true", &body).await;
+    assert_eq!((plan["Changes"].as_array().map(Vec::len), world.store.state().applied()), (Some(3), applied), "{plan}");
+    assert!(plan.to_string().contains("old is left out"), "{plan}");
+    assert_eq!(import(&world, "", &body).await.1, plan);
+    assert_eq!(import(&world, "", &body).await.1["Changes"], json!([]));
+    let state = world.store.state();
+    assert_eq!(state.min_release(), Release::V0_2);
+    assert!(!json!([plan, crate::api::cluster_info(&state, &[]).2]).to_string().contains("hidden"));
+    assert_eq!(update_swarm(&world, json!({"Proxy": {"Enabled": true}})).await.0, StatusCode::OK);
+    assert_eq!(world.store.state().proxy(), state.proxy());
+}
+
+#[tokio::test]
+async fn only_the_first_settings_serve_unnamed_routers_on_https() {
+    for (stored, expected) in [(None, Some(DefaultEntryPoints::Both)), (Some(Box::default()), None)] {
+        let world = World::new();
+        let mut cluster = (**world.store.state().cluster().unwrap()).clone();
+        cluster.api.spec.proxy = stored;
+        world.put(swarm_state::Object::Cluster(cluster.into())).await;
+        update_swarm(&world, json!({"Proxy": {"Enabled": true}})).await;
+        let state = world.store.state();
+        assert_eq!((state.proxy().unwrap().entry_points().default, state.min_release()), (expected, Release::FIRST));
+    }
+}
+
+#[tokio::test]
+async fn traefik_on_the_ports_of_the_proxy_is_pointed_to_the_import() {
+    let traefik = with(spec("edge"), "/TaskTemplate/ContainerSpec/Image", json!("traefik:v3"));
+    let traefik = with(traefik, "/EndpointSpec", json!({"Ports": [{"TargetPort": 443, "PublishedPort": 443}]}));
+    let on = json!({"Proxy": {"Enabled": true}});
+    let [first, second] = [world_with_ingress().await, world_with_ingress().await];
+    update_swarm(&first, on.clone()).await;
+    for (_, body) in
+        [first.post("/services/create", &traefik).await, second.post("/services/create", &traefik).await, update_swarm(&second, on).await]
+    {
+        assert!(body.to_string().contains("swarm route import"), "{body}");
+    }
 }

@@ -26,6 +26,7 @@ const EXPECTATIONS: &str = "
     GET /swarm/doctor root 200 403
     GET /swarm/leader-faults none 403 403
     GET /swarm/routes viewer 200 200
+    POST /swarm/routes/import root 400 403
     POST /swarm/dns-zones/{id} root 400 403
     DELETE /swarm/dns-zones/{id} root 404 403
     GET /swarm/summaries/{id} viewer 200 200

@@ -196,3 +196,20 @@ async fn a_dns_zone_needs_valid_settings_and_upgraded_managers() {
     }
     assert!(world.store.state().cluster().unwrap().dns_zones.is_empty());
 }
+
+#[tokio::test]
+async fn a_middleware_of_the_proxy_needs_a_grant_and_no_stack_replaces_it() {
+    let (world, deployer) = shop_with_proxy().await;
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    let guarded = ("routers.web.middlewares", "guard@file");
+    allowed(deployer.create(&routed("shop_x", "Host(`shop.test`)", &[guarded, ("middlewares.guard.compress", "true")])).await);
+    allowed(world.post("/services/create", &routed("bank_x", "Host(`bank.test`)", &[guarded])).await);
+    assert_eq!(["shop_x", "bank_x"].map(|name| route_of(&world, name).unwrap().closed.is_some()), [false, true]);
+    let path = format!("/swarm/routes/import?version={}", world.get("/swarm").await.1["Version"]["Index"]);
+    let import = json!({"Proxy": {"Enabled": true, "Middlewares": {"guard@file.ipallowlist.sourcerange": "::1"}}});
+    denied(deployer.post(&path, &import).await, "'cluster'");
+    allowed(world.post(&path, &import).await);
+    assert!(route_of(&world, "shop_x").unwrap().closed.unwrap().contains("--middleware guard@file"));
+    grant(&world, "--middleware guard@file").await;
+    assert!(["shop_x", "bank_x"].iter().all(|name| route_of(&world, name).unwrap().middlewares[0].is_guard()));
+}
