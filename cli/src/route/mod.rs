@@ -1,5 +1,6 @@
-//! The `route` commands show the status of the built-in reverse proxy.
+//! The `route` commands show and configure the built-in reverse proxy.
 
+mod import;
 mod zone;
 
 use crate::cli::Cli;
@@ -28,6 +29,9 @@ pub(crate) enum RouteCommand {
     /// Print the root certificate of the cluster's CA for routes
     #[command(override_usage = "")]
     Ca(PositionalArgs),
+    /// Take over Traefik's flags, files and certificates
+    #[command(override_usage = "[OPTIONS] [FILE...] [-- TRAEFIK_FLAG...]", after_help = import::EXAMPLES)]
+    Import(import::ImportArgs),
     /// Manage the DNS zones for wildcard certificates
     #[command(subcommand, override_usage = "COMMAND")]
     Zone(zone::ZoneCommand),
@@ -41,6 +45,7 @@ pub(crate) async fn run(command: RouteCommand, invocation: &Invocation, cli: &Cl
             list if list.enabled => Err("The leader has not created the CA yet. If this lasts, see the leader's log.".into()),
             _ => Err(PROXY_IS_OFF.into()),
         },
+        RouteCommand::Import(args) => import::run(args, invocation, cli).await,
         RouteCommand::Zone(command) => zone::run(command, invocation, cli).await,
     }
 }

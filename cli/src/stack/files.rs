@@ -133,7 +133,7 @@ pub(super) async fn list_deployed_specs(stack: &str, cli: &Cli) -> CliResult<BTr
 }
 
 /// Gives the compose loader access to this host's environment variables and files.
-pub(super) fn load_options(dialect: Dialect) -> LoadOptions<'static> {
+pub(crate) fn load_options(dialect: Dialect) -> LoadOptions<'static> {
     LoadOptions {
         dialect,
         variables: &process_variable,

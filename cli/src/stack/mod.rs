@@ -18,6 +18,8 @@ mod rm;
 mod saved_plan;
 mod wait;
 
+pub(crate) use files::load_options;
+
 use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::{CliError, CliResult};

@@ -11,6 +11,7 @@ mod unlock;
 
 pub(crate) use flags::on_or_off;
 
+pub(crate) use proxy_flags::parse_subnet;
 pub(crate) use reconnect::{ReconnectArgs, reconnect};
 pub(crate) use restore::{RestoreArgs, restore};
 
@@ -114,6 +115,9 @@ pub(crate) struct LeaveArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpdateArgs {
+    /// Remove an imported middleware, transport or TLS option, such as "auth@file"
+    #[arg(long, value_name = "list")]
+    proxy_import_rm: Vec<String>,
     #[command(flatten)]
     spec: SpecFlags,
     #[arg(hide = true)]
@@ -286,8 +290,17 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     let (version, raw) = stored_spec(cli).await?;
     let mut spec = swarm.spec.clone();
     args.spec.merge(&mut spec, &swarm.tls_info.trust_root);
-    let spec = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
-    cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
+    for name in &args.proxy_import_rm {
+        if !spec.proxy.as_mut().is_some_and(|proxy| proxy.remove_definition(&name.to_ascii_lowercase())) {
+            return Err(format!("the proxy has not imported {name}; a name ends with @file or @swarm").into());
+        }
+    }
+    let body = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
+    cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&body)).await?;
+    let has_entry_points = |spec: &swarm_types::SwarmSpec| spec.proxy.as_ref().is_some_and(|proxy| proxy.entry_points.is_some());
+    if has_entry_points(&spec) && !has_entry_points(&swarm.spec) && !has_entry_points(&cli.api.get::<Swarm>("/swarm").await?.spec) {
+        return Err("the leader has ignored the settings of the entry points; upgrade all managers first".into());
+    }
     print_line("Swarm updated.")?;
     print_hints(&args.spec)?;
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;

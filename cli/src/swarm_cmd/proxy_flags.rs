@@ -4,7 +4,7 @@ use super::flags::{on_or_off, parse_port};
 use crate::command_line::values;
 use ipnet::IpNet;
 use std::net::IpAddr;
-use swarm_types::SwarmSpec;
+use swarm_types::{DefaultEntryPoints, HttpsRedirect, ProxySpec, SwarmSpec};
 
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct ProxyFlags {
@@ -35,6 +35,24 @@ pub(crate) struct ProxyFlags {
     /// Maximum number of connections from one client to the proxy of one node (default 512)
     #[arg(long, value_name = "uint32", value_parser = values::uint32)]
     proxy_max_connections_per_client: Option<u32>,
+    /// Entry point of Traefik's routers that name none ("both", "http", "https") (default "both")
+    #[arg(long, value_name = "string")]
+    proxy_default_entrypoint: Option<DefaultEntryPoints>,
+    /// Redirect HTTP to HTTPS for Traefik's routers ("permanent", "temporary", "off") (default "off")
+    #[arg(long, value_name = "string")]
+    proxy_redirect: Option<HttpsRedirect>,
+    /// Names of the entry point for HTTP, separated by commas; "" accepts the usual ones, such as "web"
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    proxy_http_names: Vec<String>,
+    /// Names of the entry point for HTTPS, separated by commas; "" accepts the usual ones, such as "websecure"
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    proxy_https_names: Vec<String>,
+    /// Middlewares of all routes on HTTP, separated by commas; replaces the list, "" clears it
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    proxy_http_middlewares: Vec<String>,
+    /// Middlewares of all routes on HTTPS, separated by commas; replaces the list, "" clears it
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    proxy_https_middlewares: Vec<String>,
     /// Order the certificates of routes by ACME with this contact, and accept the terms of the ACME server; "" turns ACME off
     #[arg(long, value_name = "string")]
     acme_email: Option<String>,
@@ -66,6 +84,7 @@ impl ProxyFlags {
         proxy.access_log = self.proxy_access_log.unwrap_or(proxy.access_log);
         proxy.max_connections = self.proxy_max_connections.unwrap_or(proxy.max_connections);
         proxy.max_connections_per_client = self.proxy_max_connections_per_client.unwrap_or(proxy.max_connections_per_client);
+        self.merge_entry_points(proxy);
         for (setting, flag) in [
             (&mut proxy.acme.email, &self.acme_email),
             (&mut proxy.acme.directory, &self.acme_directory),
@@ -74,6 +93,25 @@ impl ProxyFlags {
             if let Some(value) = flag {
                 setting.clone_from(value);
             }
+        }
+    }
+
+    fn merge_entry_points(&self, proxy: &mut ProxySpec) {
+        let mut settings = proxy.entry_points().clone();
+        settings.default = self.proxy_default_entrypoint.or(settings.default);
+        settings.redirect = self.proxy_redirect.unwrap_or(settings.redirect);
+        for (list, flag) in [
+            (&mut settings.http.names, &self.proxy_http_names),
+            (&mut settings.https.names, &self.proxy_https_names),
+            (&mut settings.http.middlewares, &self.proxy_http_middlewares),
+            (&mut settings.https.middlewares, &self.proxy_https_middlewares),
+        ] {
+            if !flag.is_empty() {
+                *list = flag.iter().filter(|name| !name.is_empty()).cloned().collect();
+            }
+        }
+        if settings != *proxy.entry_points() {
+            proxy.entry_points = Some(settings);
         }
     }
 
@@ -86,11 +124,12 @@ impl ProxyFlags {
 #[derive(Debug, Clone, PartialEq)]
 struct Subnets(Vec<IpNet>);
 
+pub(crate) fn parse_subnet(item: &str) -> Result<IpNet, String> {
+    let subnet = item.parse::<IpAddr>().map(IpNet::from).or_else(|_| item.parse());
+    subnet.map(|subnet| subnet.trunc()).map_err(|_| format!("{item:?} is neither an IP address nor a subnet"))
+}
+
 fn parse_subnets(text: &str) -> Result<Subnets, String> {
-    let parse_subnet = |item: &str| {
-        let subnet = item.parse::<IpAddr>().map(IpNet::from).or_else(|_| item.parse());
-        subnet.map(|subnet| subnet.trunc()).map_err(|_| format!("{item:?} is neither an IP address nor a subnet"))
-    };
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(parse_subnet).collect::<Result<_, _>>().map(Subnets)
 }
 
@@ -106,7 +145,6 @@ mod tests {
     use super::*;
     use crate::command_line::with_docker_conventions;
     use clap::{Args, Command, FromArgMatches};
-    use swarm_types::ProxySpec;
 
     fn apply(lines: &[&str]) -> Result<Option<Box<ProxySpec>>, clap::Error> {
         let mut spec = SwarmSpec::default();

@@ -269,9 +269,10 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
     }
 }
 
-fn proxy_part(out: &mut String, proxy: &ProxySpec) {
+pub(crate) fn list_proxy_settings(proxy: &ProxySpec) -> Vec<(&'static str, String)> {
+    let entry_points = proxy.entry_points();
     let trusted: Vec<String> = proxy.trusted_proxies.iter().map(ToString::to_string).collect();
-    let settings = [
+    vec![
         ("HTTP Port", proxy.http_port.to_string()),
         ("HTTPS Port", proxy.https_port.to_string()),
         ("Constraints", proxy.constraints.join(", ")),
@@ -282,9 +283,19 @@ fn proxy_part(out: &mut String, proxy: &ProxySpec) {
         ("Max Connections Per Client", proxy.max_connections_per_client.to_string()),
         ("ACME Email", proxy.acme.email.clone()),
         ("ACME Directory", proxy.acme.directory.clone()),
-    ];
+        ("Default Entry Point", entry_points.default.map(|default| default.to_string()).unwrap_or_default()),
+        ("Redirect", entry_points.redirect.to_string()),
+        ("HTTP Names", entry_points.http.names.join(", ")),
+        ("HTTPS Names", entry_points.https.names.join(", ")),
+        ("HTTP Middlewares", entry_points.http.middlewares.join(", ")),
+        ("HTTPS Middlewares", entry_points.https.middlewares.join(", ")),
+        ("TLS Options", Vec::from_iter(entry_points.tls_options.clone()).join(", ")),
+    ]
+}
+
+fn proxy_part(out: &mut String, proxy: &ProxySpec) {
     let _ = writeln!(out, "  Proxy:");
-    for (name, value) in settings.iter().filter(|(_, value)| !value.is_empty()) {
+    for (name, value) in list_proxy_settings(proxy).iter().filter(|(_, value)| !value.is_empty()) {
         let _ = writeln!(out, "   {name}: {value}");
     }
 }

@@ -11,7 +11,7 @@ mod version;
 
 pub(crate) use events::{EventsArgs, events};
 pub(crate) use generated::{completion, man};
-pub(crate) use info::info;
+pub(crate) use info::{info, list_proxy_settings};
 pub(crate) use reference::render_reference;
 pub(crate) use version::version;
 

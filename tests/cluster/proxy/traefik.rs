@@ -34,6 +34,10 @@ pub(super) fn stack_works_unchanged(cluster: &Cluster) -> Result<()> {
         expect_response(cluster, 2, &request, &[text])?;
     }
     expect_sticky_cookie(cluster)?;
+    swarm_stdout(cluster, &format!("route import --yes {FILES}/dynamic.toml"))?;
+    wait_for(cluster, 2, &format!("{WIKI}/staff"), "HTTP/2 403")?;
+    swarm_stdout(cluster, "update --proxy-import-rm staff-only@file")?;
+    wait_for(cluster, 2, &format!("{WIKI}/staff"), "HTTP/2 503")?;
 
     remove(cluster, &["accounts"])?;
     wait_for(cluster, 2, &member, "HTTP/2 503")?;

@@ -14,6 +14,7 @@ mod variables;
 mod warnings;
 
 pub use discovery::find_files;
+pub use parse::parse_yaml;
 pub use variables::read_variable;
 
 use crate::budget::{copy_cost, merge_cost};

@@ -103,6 +103,14 @@ fn split_commands(services: &mut Value, scope: &VariableScope<'_>, warnings: &Lo
     Ok(())
 }
 
+/// Parses any YAML file with the rules of a compose file.
+pub fn parse_yaml(text: &str) -> std::result::Result<Value, String> {
+    let (mut value, _) = decode::first_document(text, crate::Budget::default())
+        .map_err(|error| format!("{} at line {}", error.info(), error.marker().line()))?;
+    apply_merge_keys(&mut value)?;
+    Ok(value)
+}
+
 /// Applies YAML merge keys (`<<`). A map's own keys win, then the keys of earlier merged maps.
 ///
 /// `Value::apply_merge` is not enough, because it leaves a `<<` inside a merged map unresolved.

@@ -1,0 +1,179 @@
+//! Describes Traefik's container from a stack file, and finds the container's files on this host.
+
+use super::options::{Options, parse_yaml, to_text};
+use crate::{error::CliResult, output::warn, service::environment::process_variable, stack::load_options};
+use serde_json::Value;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+use swarm_compose::{Dialect, LoadOptions, Source, clean_path, decode_text, load, split_words};
+use swarm_routing::is_traefik_image;
+
+#[derive(Default)]
+pub(super) struct TraefikContainer {
+    pub(super) command: Vec<String>,
+    pub(super) variables: BTreeMap<String, String>,
+    /// Without `traefik.` at the start of the keys.
+    pub(super) labels: Options,
+    /// The published port of each target port. `None` if it is published on one address.
+    pub(super) ports: BTreeMap<String, Option<String>>,
+    /// The folders of the named files. They may have a file that no mount provides.
+    pub(super) search_dirs: Vec<PathBuf>,
+    /// By the path in the container. `None` for a volume or an external object.
+    mounts: BTreeMap<PathBuf, Option<FileSource>>,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum FileSource {
+    Host(PathBuf),
+    Inline { target: PathBuf, text: String },
+}
+
+impl FileSource {
+    pub(super) fn path(&self) -> &Path {
+        let (Self::Host(path) | Self::Inline { target: path, .. }) = self;
+        path
+    }
+
+    pub(super) fn read(&self) -> Result<String, String> {
+        match self {
+            Self::Inline { text, .. } => Ok(text.clone()),
+            Self::Host(path) => std::fs::read(path)
+                .map_err(|error| swarm_client::go_reason(&error))
+                .and_then(decode_text)
+                .map_err(|reason| format!("cannot read {}: {reason}", path.display())),
+        }
+    }
+
+    /// Returns the file itself, or the files of a folder that Traefik would read.
+    pub(super) fn expand(self) -> CliResult<Vec<Self>> {
+        let entries = match &self {
+            Self::Host(dir) if dir.is_dir() => std::fs::read_dir(dir).map_err(|error| format!("cannot read {}: {error}", dir.display()))?,
+            _ => return Ok(vec![self]),
+        };
+        let mut files = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() || is_configuration(&entry.path()) {
+                files.extend(Self::Host(entry.path()).expand()?);
+            }
+        }
+        files.sort_by(|a, b| a.path().cmp(b.path()));
+        Ok(files)
+    }
+}
+
+fn is_configuration(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| ["yml", "yaml", "toml"].iter().any(|known| extension.eq_ignore_ascii_case(known)))
+}
+
+impl TraefikContainer {
+    /// Later files override earlier ones.
+    pub(super) fn from_stack(sources: &[Source], service_name: Option<&str>) -> CliResult<Self> {
+        let profiles = ["*".to_owned()];
+        let options = LoadOptions { profiles: &profiles, ..load_options(Dialect::Compose) };
+        let project = load(sources, &options).map_err(|error| error.to_string())?;
+        project.warnings().iter().for_each(|warning| warn(warning));
+        let stack = parse_yaml(&project.to_yaml(&options).map_err(|error| error.to_string())?.replace("$$", "$"))?;
+        let services = list_entries(&stack["services"])
+            .filter(|(name, service)| service_name.map_or_else(|| is_traefik_image(&to_text(&service["image"])), |chosen| *name == chosen));
+        let [(_, service)] = Vec::from_iter(services)[..] else {
+            return Err(format!("{} does not have exactly one service that runs Traefik; name it with --service", sources[0].name).into());
+        };
+        let mut container = Self::default();
+        for word in list_items(&service["entrypoint"]).chain(list_items(&service["command"])).map(to_text) {
+            // The script of `sh -c` has the flags.
+            let script = split_words(&word.replace("\\\n", " ")).filter(|_| !word.starts_with('-'));
+            container.command.extend(script.unwrap_or_else(|| vec![word]));
+        }
+        container.variables = list_entries(&service["environment"]).map(|(name, value)| (name.clone(), to_text(value))).collect();
+        for labels in [&service["labels"], &service["deploy"]["labels"]] {
+            container.labels.0.extend(Options::from_document(labels).take_section("traefik").0);
+        }
+        for port in list_items(&service["ports"]).filter(|port| port["protocol"] != "udp") {
+            // Only a port with an address keeps its short form.
+            let long_form = || ["host_ip", "published", "target"].map(|key| to_text(&port[key])).join(":");
+            let text = port.as_str().map_or_else(long_form, str::to_owned);
+            if let [target, published, address] = Vec::from_iter(text.trim_end_matches("/tcp").rsplitn(3, ':'))[..] {
+                container.ports.entry(target.to_owned()).or_insert_with(|| is_any_address(address).then(|| published.to_owned()));
+            }
+        }
+        container.read_mounts(service, &stack);
+        Ok(container)
+    }
+
+    fn read_mounts(&mut self, service: &Value, stack: &Value) {
+        for mount in list_items(&service["volumes"]) {
+            let source = (mount["type"] == "bind").then(|| FileSource::Host(to_text(&mount["source"]).into()));
+            self.mounts.insert(to_container_path(&to_text(&mount["target"])), source);
+        }
+        for (section, dir) in [("configs", "/"), ("secrets", "/run/secrets")] {
+            for reference in list_items(&service[section]) {
+                let name = to_text(&reference["source"]);
+                let target = Path::new(dir).join(reference["target"].as_str().unwrap_or(&name));
+                let object = &stack[section][&name];
+                let inline = object["content"].as_str().map(|text| FileSource::Inline { target: target.clone(), text: text.to_owned() });
+                self.mounts.insert(target, object["file"].as_str().map(|file| FileSource::Host(file.into())).or(inline));
+            }
+        }
+    }
+
+    pub(super) fn has_mount(&self, path: &str) -> bool {
+        self.mounts.contains_key(&to_container_path(path))
+    }
+
+    pub(super) fn find_mounted(&self, path: &str) -> Option<FileSource> {
+        let path = to_container_path(path);
+        let (rest, source) = self.mounts.iter().rev().find_map(|(target, source)| Some((path.strip_prefix(target).ok()?, source)))?;
+        match source.clone()? {
+            FileSource::Host(dir) => Some(clean_path(&dir.join(rest))).filter(|path| path.exists()).map(FileSource::Host),
+            inline @ FileSource::Inline { .. } => Some(inline),
+        }
+    }
+
+    /// Without a mount, it takes the longest end of the path that exists beside a named file.
+    pub(super) fn find(&self, path: &str) -> Option<FileSource> {
+        let parts = Vec::from_iter(Path::new(path).components());
+        let ends = (0..parts.len()).map(|start| PathBuf::from_iter(&parts[start..]));
+        let mut candidates = ends.flat_map(|end| self.search_dirs.iter().map(move |dir| clean_path(&dir.join(&end))));
+        self.find_mounted(path).or_else(|| candidates.find(|path| path.exists()).map(FileSource::Host))
+    }
+
+    /// Returns the paths of the mounts inside of a folder that may hold configuration.
+    pub(super) fn list_mounts_below(&self, dir: &str) -> Vec<String> {
+        let dir = to_container_path(dir);
+        let is_dir = |source: &Option<FileSource>| source.as_ref().is_some_and(|source| source.path().is_dir());
+        let below = self.mounts.iter().filter(|(target, source)| target.starts_with(&dir) && (is_configuration(target) || is_dir(source)));
+        below.map(|(target, _)| target.display().to_string()).collect()
+    }
+
+    /// Traefik takes PEM itself in place of a path.
+    pub(super) fn read_file(&self, path: &str) -> Result<String, String> {
+        if path.contains("-----BEGIN") {
+            return Ok(path.to_owned());
+        }
+        self.find(path).ok_or_else(|| format!("this host lacks {path}; copy it beside the named files"))?.read()
+    }
+
+    /// The operator's environment supplies a variable that the container lacks.
+    pub(super) fn variable(&self, name: &str) -> Option<String> {
+        self.variables.get(name).cloned().filter(|value| !value.is_empty()).or_else(|| process_variable(name))
+    }
+}
+
+pub(super) fn is_any_address(address: &str) -> bool {
+    matches!(address, "" | "0.0.0.0" | "::" | "[::]")
+}
+
+fn to_container_path(path: &str) -> PathBuf {
+    clean_path(&Path::new("/").join(path))
+}
+
+fn list_items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn list_entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
