@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort, TransitRole, TransitTarget};
 use crate::devices::fwmark_rules::NODE_MARKS;
@@ -59,14 +59,18 @@ impl fmt::Display for Frontend {
     }
 }
 
-impl fmt::Display for LoadBalancer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl LoadBalancer {
+    /// Returns the round-robin rule, and a fallback without a map.
+    ///
+    /// A packet that is in the chain during its replacement still runs the old rules, but finds their map empty. Untranslated, it would be
+    /// refused; see findings/nft-replaced-rule-loses-its-map.sh.
+    fn rules(&self) -> impl Iterator<Item = String> {
         let choice: Vec<_> = self.backends.iter().enumerate().map(|(index, backend)| format!("{index} : {backend}")).collect();
-        if let Some((protocol, _)) = self.target {
-            write!(f, "meta l4proto {protocol} ")?;
-        }
-        write!(f, "dnat to numgen inc mod {} map {{ {} }}", choice.len(), choice.join(", "))?;
-        self.target.map_or(Ok(()), |(_, port)| write!(f, " : {port}"))
+        let port = self.target.map(|(_, port)| format!(" : {port}")).unwrap_or_default();
+        let round_robin = format!("numgen inc mod {} map {{ {} }}{port}", choice.len(), choice.join(", "));
+        let with_port = |backend: &IpAddr| self.target.map_or(backend.to_string(), |(_, port)| SocketAddr::new(*backend, port).to_string());
+        let protocol = self.target.map(|(protocol, _)| format!("meta l4proto {protocol} ")).unwrap_or_default();
+        std::iter::once(round_robin).chain(self.backends.first().map(with_port)).map(move |to| format!("{protocol}dnat to {to}"))
     }
 }
 
@@ -116,7 +120,7 @@ impl Table {
                 block(&mut text, &format!("counter {counter}"), &["packets 0 bytes 0".into()]);
                 rules.push(format!("counter name {counter}"));
             }
-            rules.push(balancer.to_string());
+            rules.extend(balancer.rules());
             block(&mut text, &format!("chain {}", frontend.chain()), &rules);
         }
         let jumps: Vec<_> = self.entries.keys().map(|frontend| format!("{frontend} : jump {}", frontend.chain())).collect();
@@ -409,4 +413,32 @@ pub(super) fn with_elements(kind: &str, elements: &[String]) -> Vec<String> {
 pub(crate) fn block(text: &mut String, head: &str, lines: &[String]) {
     // Writing to a string cannot fail.
     let _ = writeln!(text, "\t{head} {{\n\t\t{}\n\t}}", lines.join("\n\t\t"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::netfilter::{nf_tables::generation, nft};
+    use nix::sched::{CloneFlags, unshare};
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_load_balancer_ends_with_a_rule_that_needs_no_map() {
+        let test = std::thread::spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET).expect("a namespace (this test needs root)");
+            for (family, backend) in [(Family::V4, "192.0.2.1:81"), (Family::V6, "[2001:db8::1]:81")] {
+                let backend: SocketAddr = backend.parse().unwrap();
+                let balancer = LoadBalancer { backends: vec![backend.ip()], target: Some((Protocol::Tcp, backend.port())) };
+                let empty = Table { kind: TableKind::Mesh, ..Table::of_chains(family, TABLE.into(), String::new()) };
+                let table = Table { entries: [(Frontend::Port(Protocol::Tcp, 80), balancer)].into(), ..empty.clone() };
+                let has_fallback = || nft::list(family, TABLE).unwrap().unwrap().contains(&format!("dnat to {backend}"));
+                nft::apply(&empty.script()).unwrap();
+                table.changes_since(&empty).unwrap().commit(generation().unwrap()).unwrap();
+                assert!(has_fallback());
+                nft::apply(&table.script()).unwrap();
+                assert!(has_fallback());
+            }
+        });
+        test.join().unwrap();
+    }
 }

@@ -189,11 +189,26 @@ impl Transaction {
         self.message(DELETE_OBJECT, REQUEST).text(2, counter).number(3, COUNTER);
     }
 
+    /// Appends the rules of [`LoadBalancer::rules`].
     pub(crate) fn add_balancer(&mut self, chain: &str, balancer: &LoadBalancer) {
         self.maps += 1;
-        let family = u32::from(number_of(self.family));
         let map = self.maps;
         self.add_backend_map(map, &balancer.backends);
+        self.add_dnat_rule(chain, balancer, |rule| {
+            let count = u32::try_from(balancer.backends.len()).unwrap_or(u32::MAX);
+            rule.expression("numgen", |number| number.number(1, REGISTER_1).number(2, count).number(3, 0).number(4, 0));
+            rule.expression("lookup", |lookup| lookup.number(2, REGISTER_1).number(3, REGISTER_1).text(1, UNNAMED).number(4, map));
+        });
+        if let Some(first) = balancer.backends.first() {
+            self.add_dnat_rule(chain, balancer, |rule| {
+                rule.expression("immediate", |value| value.number(1, REGISTER_1).nest(2, |data| data.attribute(1, &octets(*first))));
+            });
+        }
+    }
+
+    /// `load_backend` must put an address into the first register.
+    fn add_dnat_rule(&mut self, chain: &str, balancer: &LoadBalancer, load_backend: impl FnOnce(&mut Message)) {
+        let family = u32::from(number_of(self.family));
         let rule = self.message(NEW_RULE, APPEND);
         rule.text(2, chain);
         rule.nest(4, |rule| {
@@ -204,9 +219,7 @@ impl Transaction {
                     cmp.number(1, REGISTER_1).number(2, 0).nest(3, |data| data.attribute(1, &[protocol.number()]))
                 });
             }
-            let count = u32::try_from(balancer.backends.len()).unwrap_or(u32::MAX);
-            rule.expression("numgen", |number| number.number(1, REGISTER_1).number(2, count).number(3, 0).number(4, 0));
-            rule.expression("lookup", |lookup| lookup.number(2, REGISTER_1).number(3, REGISTER_1).text(1, UNNAMED).number(4, map));
+            load_backend(rule);
             if let Some((_, port)) = balancer.target {
                 rule.expression("immediate", |value| value.number(1, REGISTER_2).nest(2, |data| data.attribute(1, &port.to_be_bytes())));
             }
