@@ -22,7 +22,7 @@ pub(super) async fn stop_with_held_ports(container: &ContainerId, stop: Executor
 async fn drain_ports(container: ContainerId) -> Result<Option<PortHold>, Error> {
     let begin = move || {
         let processes = list_processes(&container);
-        processes.first().map_or(Ok(None), |first| PortHold::begin(&first.join("ns/net"), &list_socket_inodes(&processes)))
+        PortHold::begin(&processes, &list_socket_inodes(&processes))
     };
     let Some(hold) = run_blocking(begin).await? else { return Ok(None) };
     let deadline = Instant::now() + OPEN_CONNECTIONS_WAIT;

@@ -97,7 +97,8 @@ pub(super) fn a_proxy_sidecar_starts_in_order_and_is_updated_under_requests(clus
         std::thread::scope(|scope| {
             let update = scope.spawn(|| stack.swarm(&format!("service update --no-resolve-image --force {flags} front_proxy"))?.ok());
             while !update.is_finished() {
-                request().context("a request failed during the update")?;
+                let sent_at = std::time::Instant::now();
+                request().with_context(|| format!("a request failed after {:?} in the update with {flags}", sent_at.elapsed()))?;
             }
             update.join().expect("the update does not panic").map(drop)
         })

@@ -7,7 +7,7 @@
 
 use super::nft;
 use crate::{devices::netns::Netns, error::Error};
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{collections::BTreeSet, fs, path::PathBuf};
 
 const TABLE: &str = "inet swarm-hold";
 /// A program that still listens then gets connections again. Clients repeat a SYN after 7 s, and the proxy gives up after 8 s.
@@ -27,11 +27,15 @@ pub struct PortHold {
 
 impl PortHold {
     /// Holds the ports on which the sockets with these `inodes` listen. Returns `None` without such a port, and in the host's namespace.
-    pub fn begin(namespace: &Path, inodes: &BTreeSet<u64>) -> Result<Option<Self>, Error> {
-        let namespace = Netns::open(namespace)?;
+    ///
+    /// `processes` are the directories in `/proc` of one container. Some may have ended, or not have entered its namespace yet.
+    pub fn begin(processes: &[PathBuf], inodes: &BTreeSet<u64>) -> Result<Option<Self>, Error> {
+        let host = Netns::current()?.id()?;
+        let mut namespaces = processes.iter().flat_map(|process| Netns::open(&process.join("ns/net")));
+        let Some(namespace) = namespaces.find(|namespace| namespace.id().is_ok_and(|id| id != host)) else { return Ok(None) };
         let listeners = list_sockets(&namespace, &[LISTEN_STATE])?;
         let ports: BTreeSet<_> = listeners.into_iter().filter(|(_, inode)| inodes.contains(inode)).map(|(port, _)| port).collect();
-        if ports.is_empty() || namespace.id()? == Netns::current()?.id()? {
+        if ports.is_empty() {
             return Ok(None);
         }
         let hold = Self { namespace, ports };
@@ -95,4 +99,30 @@ fn list_sockets(namespace: &Netns, states: &[&str]) -> Result<Vec<(u16, u64)>, E
         }
         Ok(sockets)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::sched::{CloneFlags, unshare};
+    use std::{net::TcpListener, os::fd::OwnedFd, os::unix::fs::MetadataExt as _, sync::mpsc};
+
+    /// After process ids have wrapped around, a health check or a child comes before the program that listens.
+    #[test]
+    #[ignore = "needs root"]
+    fn a_hold_skips_the_processes_that_have_ended_or_are_still_on_the_host() {
+        let (program_tx, program_rx) = mpsc::channel();
+        let (end_tx, end_rx) = mpsc::channel::<()>();
+        let program = std::thread::spawn(move || {
+            unshare(CloneFlags::CLONE_NEWNET).expect("a namespace (this test needs root)");
+            let listener = fs::File::from(OwnedFd::from(TcpListener::bind("0.0.0.0:80").unwrap()));
+            program_tx.send((fs::canonicalize("/proc/thread-self").unwrap(), listener.metadata().unwrap().ino())).unwrap();
+            end_rx.recv().unwrap_err();
+        });
+        let (process, inode) = program_rx.recv().unwrap();
+        let hold = PortHold::begin(&["/proc/0".into(), "/proc/self".into(), process], &[inode].into()).unwrap();
+        assert_eq!(hold.map(|hold| hold.ports), Some([80].into()));
+        drop(end_tx);
+        program.join().unwrap();
+    }
 }
