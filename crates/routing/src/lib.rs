@@ -12,6 +12,7 @@
 //!
 //! The crate has no I/O, no clock and no randomness.
 
+mod go_syntax;
 mod meter;
 mod normalize;
 mod pattern;

@@ -1,6 +1,6 @@
 //! Defines a regular expression that can be compared and sent, and that runs only under a [`WorkMeter`].
 
-use crate::meter::WorkMeter;
+use crate::{go_syntax::translate_go_syntax, meter::WorkMeter};
 use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::{
@@ -11,6 +11,9 @@ use std::{
 
 /// Matching takes time in proportion to the compiled size and the length of the text. A larger expression is rejected.
 const COMPILED_BYTES_MAX: usize = 32 * 1024;
+/// An expression with such a count may be this many times larger. `[\w.-]{1,1000}` then fits, and Go allows no higher count.
+const LARGE_COUNT_MIN: u32 = 200;
+const LARGE_COUNT_WEIGHT: usize = 4;
 const SOURCE_BYTES_MAX: usize = 2048;
 const COMPILED_BYTES_MIN: usize = 512;
 const STATE_BYTES: usize = 32;
@@ -47,7 +50,14 @@ impl Pattern {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(InvalidPattern::TooLong);
         }
-        RegexBuilder::new(source).size_limit(COMPILED_BYTES_MAX).build().map(Self::from_regex).map_err(InvalidPattern::Syntax)
+        let bytes_max = COMPILED_BYTES_MAX * weigh_counts(source).max().unwrap_or(1);
+        let build = |source: &str| RegexBuilder::new(source).size_limit(bytes_max).build();
+        // The pattern keeps the translated source, so a proxy of any release can compile it.
+        let build_translated = |error| match translate_go_syntax(source) {
+            translated if translated == source => Err(error),
+            translated => build(&translated),
+        };
+        build(source).or_else(build_translated).map(Self::from_regex).map_err(InvalidPattern::Syntax)
     }
 
     fn from_regex(regex: Regex) -> Self {
@@ -108,7 +118,7 @@ impl Pattern {
     fn compiled_bytes(&self) -> usize {
         *self.0.compiled_bytes.get_or_init(|| {
             let mut bytes = COMPILED_BYTES_MIN;
-            while bytes < COMPILED_BYTES_MAX && RegexBuilder::new(self.as_str()).size_limit(bytes).build().is_err() {
+            while bytes < LARGE_COUNT_WEIGHT * COMPILED_BYTES_MAX && RegexBuilder::new(self.as_str()).size_limit(bytes).build().is_err() {
                 bytes *= 2;
             }
             bytes
@@ -118,9 +128,16 @@ impl Pattern {
 
 /// Estimates the compiled size of all expressions in a list or a rule, valid or not. It compiles none of them.
 pub(crate) fn estimate_compiled_bytes(text: &str) -> usize {
-    // A count such as `{500}` can fill the largest size. `{name}` is a variable of Traefik 2.
-    let counts = text.split('{').skip(1).filter(|rest| !rest.starts_with(char::is_alphabetic)).count();
+    let counts: usize = weigh_counts(text).sum();
     text.split([',', '(']).count() * 2 * COMPILED_BYTES_MIN + text.len() * 2 * STATE_BYTES + counts * COMPILED_BYTES_MAX
+}
+
+/// Returns for each count such as `{1,500}` how many times it can fill the usual size. `{name}` is a variable of Traefik 2.
+pub(crate) fn weigh_counts(text: &str) -> impl Iterator<Item = usize> {
+    text.split('{').skip(1).filter(|rest| !rest.starts_with(char::is_alphabetic)).map(|rest| {
+        let is_large = rest.split([',', '}']).take(2).any(|bound| bound.parse().is_ok_and(|count: u32| count >= LARGE_COUNT_MIN));
+        if is_large { LARGE_COUNT_WEIGHT } else { 1 }
+    })
 }
 
 impl PartialEq for Pattern {

@@ -28,7 +28,7 @@ pub(crate) use swarm_route::{RouteLabels, read_route_labels};
 pub(crate) use traefik::{Definitions, is_traefik_label, read_proxy_middlewares, read_traefik_labels};
 pub use traefik::{check_proxy_middlewares, is_traefik_image};
 
-use crate::pattern::estimate_compiled_bytes;
+use crate::pattern::{estimate_compiled_bytes, weigh_counts};
 
 /// Each item of a list becomes a value in memory.
 const LIST_ITEM_BYTES: usize = 128;
@@ -44,7 +44,7 @@ pub fn has_routing_labels(labels: &swarm_types::Labels) -> bool {
 /// Returns the size that reading the routing labels costs a stack. It parses none of them.
 pub(crate) fn measure_labels(labels: &swarm_types::Labels) -> usize {
     let measure = |(name, value): (&String, &String)| {
-        name.len() + value.len() + value.split(',').count() * LIST_ITEM_BYTES + value.matches('{').count() * REPETITION_BYTES
+        name.len() + value.len() + value.split(',').count() * LIST_ITEM_BYTES + weigh_counts(value).sum::<usize>() * REPETITION_BYTES
     };
     labels.iter().filter(|(name, _)| swarm_route::is_route_label(name) || is_traefik_label(name)).map(measure).sum()
 }

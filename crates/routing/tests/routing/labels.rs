@@ -145,3 +145,19 @@ fn a_misspelled_router_closes_the_route_beside_another_router_without_a_rule() {
     let cluster = Cluster::new(&[routed("app", "Host(`a.test`)", "r.abandoned.middlewares=auth; r.ap.middlewares=auth")]);
     assert_eq!(cluster.outcome("a.test"), "503");
 }
+
+#[test]
+fn expressions_have_the_syntax_of_go() {
+    for (expression, matching, other) in [
+        (r"[\w-.]{1,512}", "a-b.c", "a,b"),
+        (r"[\w.-]{2,1000}", "ab", "a"),
+        (r"[^\d-a-c]+", "de", "b"),
+        (r"[[:digit:][&&~~]+", "1&~", "a"),
+        (r"[+--]+", "+,-", "a"),
+        (r"\Qa.b\E+", "a.bb", "axb"),
+    ] {
+        let cluster = Cluster::new(&[routed("a", &format!("PathRegexp(`^/{expression}$`)"), "")]);
+        assert_eq!(cluster.problems(), "");
+        assert_eq!([matching, other].map(|path| cluster.outcome(&format!("a.test/{path}"))), ["a", "404"], "{expression}");
+    }
+}
