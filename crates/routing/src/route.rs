@@ -76,6 +76,12 @@ impl Route {
         self.kind == RouteKind::RedirectTwin
     }
 
+    /// Returns the name within the service. The routes of one router for HTTP and HTTPS share it.
+    #[must_use]
+    pub fn router_name(&self) -> &str {
+        self.name.split_once(['@', ':']).map_or("", |(_, name)| name)
+    }
+
     /// Returns the backends of the route and of its `forwardauth` middlewares.
     pub fn all_backends(&self) -> impl Iterator<Item = Backend> {
         let auth_backends = self.middlewares.iter().filter_map(|middleware| match middleware {

@@ -31,8 +31,6 @@ pub(super) const ROUTE_CHECK: &str = "route";
 pub(super) const CERTIFICATE_CHECK: &str = Finding::ROUTE_CERTIFICATE;
 const ZONE_ADVICE: &str = "Correct the DNS zone or its credentials. `swarm route zone set` retries at once";
 const LABEL_ADVICE: &str = "Correct the labels of the service";
-/// The first route of a service lists all problems of the service. Each further route repeats this much of them.
-const REPEATED_PROBLEM_BYTES_MAX: usize = 1024;
 /// Only the operator can renew a secret. Certbot renews 30 days before the expiry.
 const SECRET_TIME_LEFT_MIN: Duration = Duration::from_secs(14 * 86_400);
 
@@ -54,15 +52,17 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
     let mut dns_zones: Vec<_> = list_zones(state).map(|zone| describe_zone(state, zone)).collect();
     let Some(proxy) = state.proxy() else { return RouteList { ca_cert, dns_zones, ..RouteList::default() } };
     let compiled = compile_routes_for(state, shows);
-    let mut problems = BTreeMap::<_, Vec<_>>::new();
+    let mut services = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+    for route in compiled.routes.iter().filter(|route| !route.is_redirect_twin()) {
+        services.entry(route.service).or_default().0.push(route);
+    }
     for problem in &compiled.problems {
-        problems.entry(problem.service).or_default().push(problem);
+        services.entry(problem.service).or_default().1.push(problem);
     }
     let view = StatusView {
         state,
         shows,
         proxy,
-        problems,
         node_problem: check_nodes(state, proxy),
         node_messages: state.nodes().map(|node| node.api.status.message.as_str()).collect(),
         names: routed_names(state, &compiled.routes),
@@ -71,10 +71,7 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
         nodes: node_addresses(state),
         now,
     };
-    let mut routed = BTreeSet::new();
-    let listed = compiled.routes.iter().filter(|route| !route.is_redirect_twin());
-    let mut routes: Vec<_> = listed.map(|route| view.describe_route(route, routed.insert(route.service))).collect();
-    routes.extend(view.problems.keys().filter(|id| !routed.contains(*id)).map(|id| view.describe_service(*id, [*id].into(), true)));
+    let mut routes: Vec<_> = services.into_iter().flat_map(|(id, (routes, problems))| view.list_rows(id, &routes, problems)).collect();
     routes.sort_by(|a, b| (&a.host, &a.service, &a.name).cmp(&(&b.host, &b.service, &b.name)));
     for zone in &mut dns_zones {
         for certificate in zone.domains.iter().filter_map(|name| state.certificate_named(name)) {
@@ -110,7 +107,6 @@ struct StatusView<'a> {
     state: &'a State,
     shows: Visibility<'a>,
     proxy: &'a ProxySpec,
-    problems: BTreeMap<ServiceId, Vec<&'a Problem>>,
     node_problem: Option<Finding>,
     /// The status messages of the nodes, which include the problems of their proxies.
     node_messages: BTreeSet<&'a str>,
@@ -122,29 +118,42 @@ struct StatusView<'a> {
 }
 
 impl StatusView<'_> {
-    fn describe_service(&self, id: ServiceId, backends: BTreeSet<ServiceId>, is_first: bool) -> RouteStatus {
+    /// A route shows only its own problems. The other problems of the service get a row without a host.
+    fn list_rows(&self, id: ServiceId, routes: &[&Route], mut problems: Vec<&Problem>) -> Vec<RouteStatus> {
+        let has_one_router = routes.windows(2).all(|pair| pair[0].router_name() == pair[1].router_name());
+        let concerns = |problem: &Problem, route: &Route| {
+            problem.routers.contains(route.router_name()) || (problem.routers.is_empty() && has_one_router)
+        };
+        // A closed route states its reason itself.
+        let closes = |problem: &Problem, route: &Route| route.closed.as_ref().is_some_and(|reason| problem.message.contains(reason));
+        let describe = |route: &&Route| {
+            let own = problems.iter().copied().filter(|problem| concerns(problem, route) && !closes(problem, route));
+            self.describe_route(route, &Vec::from_iter(own))
+        };
+        let mut rows = Vec::from_iter(routes.iter().map(describe));
+        problems.retain(|problem| !routes.iter().any(|route| concerns(problem, route) || closes(problem, route)));
+        rows.extend((!problems.is_empty()).then(|| self.describe_service(id, [id].into(), &problems)));
+        rows
+    }
+
+    fn describe_service(&self, id: ServiceId, backends: BTreeSet<ServiceId>, problems: &[&Problem]) -> RouteStatus {
         let mut status = RouteStatus { service: self.service_name(id).to_owned(), ..RouteStatus::default() };
         // A task with a health check is running only after the check has passed.
         for tasks in backends.into_iter().filter_map(|id| Some(service_status(self.state, self.state.service(id)?))) {
             status.healthy_tasks += tasks.running_tasks;
             status.desired_tasks += tasks.desired_tasks;
         }
-        let mut bytes = 0;
-        for problem in self.problems.get(&id).into_iter().flatten() {
-            bytes += problem.message.len();
-            if !is_first && bytes > REPEATED_PROBLEM_BYTES_MAX {
-                break;
-            }
+        for problem in problems {
             let message = format!("service {}: {}", status.service, problem.message);
             status.problems.push(Finding { severity: problem.severity, ..Finding::error(ROUTE_CHECK, message, LABEL_ADVICE) });
         }
         status
     }
 
-    fn describe_route(&self, route: &Route, is_first: bool) -> RouteStatus {
+    fn describe_route(&self, route: &Route, problems: &[&Problem]) -> RouteStatus {
         let pool: BTreeSet<_> = route.backends.iter().map(|backend| backend.service).collect();
         let mut status =
-            RouteStatus { name: route.name.clone(), host: route.summary(), ..self.describe_service(route.service, pool.clone(), is_first) };
+            RouteStatus { name: route.name.clone(), host: route.summary(), ..self.describe_service(route.service, pool.clone(), problems) };
         if route.managers.is_some() {
             status.service.clone_from(&route.service_name);
             for node in self.state.managers() {
@@ -153,7 +162,6 @@ impl StatusView<'_> {
             }
         }
         if let Some(reason) = &route.closed {
-            status.problems.retain(|problem| !problem.message.contains(reason));
             status.problems.insert(0, Finding::error(ROUTE_CHECK, format!("the route {} is closed: {reason}", status.host), LABEL_ADVICE));
         }
         status.problems.extend(self.node_problem.clone());

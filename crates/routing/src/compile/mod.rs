@@ -83,8 +83,12 @@ pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &
     let mut unclaimed = Vec::new();
     // A full table is no fault of a stored stack, so only the fixed limits cause a warning.
     let excesses = usage.iter().flat_map(|(owner, usage)| usage.list_excesses(owner, 0));
-    let mut problems =
-        Vec::from_iter(excesses.map(|Excess { service, message, .. }| Problem { service, severity: Severity::Warning, message }));
+    let mut problems = Vec::from_iter(excesses.map(|Excess { service, message, .. }| Problem {
+        service,
+        severity: Severity::Warning,
+        message,
+        routers: BTreeSet::new(),
+    }));
     for ((service, mut report), open_routers) in labeled.iter().zip(reports).zip(open_routers) {
         if open_routers.is_none() {
             report.error(format!("the service has no routes, because {TABLE_FULL}"));
@@ -92,23 +96,25 @@ pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &
             resolver.pools.check_unrouted(service, &mut report);
         }
         for (router, fits) in service.definitions.routers.iter().zip(open_routers.unwrap_or_default()) {
-            for &kind in &router.kinds {
-                let Some(route) = resolver.build_route(router, kind, service, fits, &mut report) else { continue };
-                let claimant = Claimant {
-                    route,
-                    shown_name: service.shown_name.to_owned(),
-                    has_explicit_priority: router.has_explicit_priority,
-                    is_implied: router.implied_kind == Some(kind),
-                    pool: pool_name(router, service).map(|name| service.qualify(&name)),
-                };
-                if !router.claims_requests {
-                    unclaimed.push(claimant.route);
-                } else if claimant.is_implied {
-                    implied.push(claimant);
-                } else {
-                    claims.insert(claimant, &mut report);
+            report.for_router(router.name.as_str().into(), |report| {
+                for &kind in &router.kinds {
+                    let Some(route) = resolver.build_route(router, kind, service, fits, report) else { continue };
+                    let claimant = Claimant {
+                        route,
+                        shown_name: service.shown_name.to_owned(),
+                        has_explicit_priority: router.has_explicit_priority,
+                        is_implied: router.implied_kind == Some(kind),
+                        pool: pool_name(router, service).map(|name| service.qualify(&name)),
+                    };
+                    if !router.claims_requests {
+                        unclaimed.push(claimant.route);
+                    } else if claimant.is_implied {
+                        implied.push(claimant);
+                    } else {
+                        claims.insert(claimant, report);
+                    }
                 }
-            }
+            });
         }
         check_default_entry_points(service, proxy.entry_points(), &mut report);
         problems.extend(report.into_problems(service.id));

@@ -2,7 +2,7 @@
 
 use crate::{
     grants::{advise_grant, is_host_granted},
-    labels::{Definitions, MiddlewareDefinition, Report},
+    labels::{Definitions, MiddlewareDefinition, Report, Router},
     middleware::Middleware,
     rule::Rule,
 };
@@ -29,26 +29,11 @@ impl StackBoundaries<'_> {
     }
 }
 
-/// A rule keeps its granted hosts. Dropping it as a whole would pass their requests to a route with fewer guards.
 pub(super) fn confine(definitions: &mut Definitions<'_>, policy: &StackPolicy, report: &mut Report) {
     let grants = &policy.grants;
-    definitions.routers.retain_mut(|router| {
-        if !router.rule.requires_host() {
-            report.error(format!("the rule of the router {} must require a host that is granted to the stack", router.name));
-            let granted = grants.values(GrantKind::Host).map(|host| Rule::Host(host.to_owned()));
-            router.rule = Rule::All(vec![Rule::Any(granted.collect()), router.rule.clone()]);
-        }
-        let mut check_host = |host: &str| {
-            let is_granted = is_host_granted(grants, host);
-            if !is_granted {
-                report.error(format!("the host {host} is not granted; {}", advise_grant(policy, Grant::new(GrantKind::Host, host))));
-            }
-            is_granted
-        };
-        router.tls_domains.retain(|domain| check_host(domain));
-        retain_hosts(&mut router.rule, &mut check_host);
-        !router.rule.hosts().is_empty()
-    });
+    definitions
+        .routers
+        .retain_mut(|router| report.for_router(router.name.as_str().into(), |report| confine_router(router, policy, report)));
     for definition in definitions.middlewares.values_mut() {
         if let MiddlewareDefinition::Steps(steps) = definition
             && let [Middleware::ForwardAuth(auth)] = steps.as_slice()
@@ -58,6 +43,28 @@ pub(super) fn confine(definitions: &mut Definitions<'_>, policy: &StackPolicy, r
             *definition = MiddlewareDefinition::Unusable(format!("the forwardauth address is not granted; {advice}"));
         }
     }
+}
+
+/// A rule keeps its granted hosts. Dropping it as a whole would pass their requests to a route with fewer guards.
+///
+/// Returns whether a host remains.
+fn confine_router(router: &mut Router<'_>, policy: &StackPolicy, report: &mut Report) -> bool {
+    let grants = &policy.grants;
+    if !router.rule.requires_host() {
+        report.error(format!("the rule of the router {} must require a host that is granted to the stack", router.name));
+        let granted = grants.values(GrantKind::Host).map(|host| Rule::Host(host.to_owned()));
+        router.rule = Rule::All(vec![Rule::Any(granted.collect()), router.rule.clone()]);
+    }
+    let mut check_host = |host: &str| {
+        let is_granted = is_host_granted(grants, host);
+        if !is_granted {
+            report.error(format!("the host {host} is not granted; {}", advise_grant(policy, Grant::new(GrantKind::Host, host))));
+        }
+        is_granted
+    };
+    router.tls_domains.retain(|domain| check_host(domain));
+    retain_hosts(&mut router.rule, &mut check_host);
+    !router.rule.hosts().is_empty()
 }
 
 /// Replaces the other hosts outside of negations with a rule that matches nothing.

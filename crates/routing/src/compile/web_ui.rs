@@ -16,7 +16,14 @@ impl RouteSet {
     /// Gives all requests for `host` to the managers. A service that names the host gets an error.
     pub fn add_web_ui(&mut self, host: &str, managers: &ManagerPorts, proxy: &ProxySpec) {
         for service in self.services_of_host(host) {
-            self.problems.push(Problem { service, severity: Severity::Error, message: format!("the web UI already has the host {host}") });
+            let naming = self.routes.iter().filter(|route| route.service == service && route.rule.hosts().contains(host));
+            let routers = naming.map(|route| route.router_name().into()).collect();
+            self.problems.push(Problem {
+                service,
+                routers,
+                severity: Severity::Error,
+                message: format!("the web UI already has the host {host}"),
+            });
         }
         let route = Route {
             name: NAME.to_owned(),

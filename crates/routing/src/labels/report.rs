@@ -1,5 +1,6 @@
 //! Collects the problems in the labels of a service.
 
+use std::{collections::BTreeSet, sync::Arc};
 use swarm_types::{ServiceId, Severity, limits::truncate_status_text};
 
 /// Further problems of one severity and one service are dropped, so the messages stay readable.
@@ -11,36 +12,54 @@ pub struct Problem {
     pub service: ServiceId,
     pub severity: Severity,
     pub message: String,
+    /// The [`crate::Route::router_name`] of the routes that have the problem. Empty for a problem of the whole service.
+    pub routers: BTreeSet<Arc<str>>,
 }
 
 #[derive(Default)]
 pub(crate) struct Report {
-    errors: Vec<String>,
-    warnings: Vec<String>,
+    errors: Vec<Message>,
+    warnings: Vec<Message>,
+    router: Option<Arc<str>>,
+}
+
+struct Message {
+    text: String,
+    routers: BTreeSet<Arc<str>>,
 }
 
 impl Report {
+    /// Assigns the problems that `check` reports to one router.
+    pub(crate) fn for_router<T>(&mut self, name: Arc<str>, check: impl FnOnce(&mut Self) -> T) -> T {
+        self.router = Some(name);
+        let result = check(self);
+        self.router = None;
+        result
+    }
+
     pub(crate) fn error(&mut self, message: String) {
-        add_message(&mut self.errors, message);
+        add_message(&mut self.errors, message, self.router.clone());
     }
 
     pub(crate) fn warn(&mut self, message: String) {
-        add_message(&mut self.warnings, message);
+        add_message(&mut self.warnings, message, self.router.clone());
     }
 
     pub(crate) fn first_error(&self) -> Option<String> {
-        self.errors.first().cloned()
+        self.errors.first().map(|message| message.text.clone())
     }
 
     pub(crate) fn into_problems(self, service: ServiceId) -> impl Iterator<Item = Problem> {
-        let with = |severity| move |message| Problem { service, severity, message };
+        let with = |severity| move |Message { text, routers }| Problem { service, severity, message: text, routers };
         self.errors.into_iter().map(with(Severity::Error)).chain(self.warnings.into_iter().map(with(Severity::Warning)))
     }
 }
 
-fn add_message(messages: &mut Vec<String>, mut message: String) {
-    truncate_status_text(&mut message);
-    if messages.len() < MESSAGES_MAX && !messages.contains(&message) {
-        messages.push(message);
+fn add_message(messages: &mut Vec<Message>, mut text: String, router: Option<Arc<str>>) {
+    truncate_status_text(&mut text);
+    if let Some(known) = messages.iter_mut().find(|known| known.text == text) {
+        known.routers.extend(router);
+    } else if messages.len() < MESSAGES_MAX {
+        messages.push(Message { text, routers: BTreeSet::from_iter(router) });
     }
 }

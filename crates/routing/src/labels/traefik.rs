@@ -101,9 +101,11 @@ fn read_routers<'a>(groups: BTreeMap<String, Vec<Field<'a>>>, proxy: &ProxySpec,
     let mut routers = Vec::new();
     let mut unattached_middlewares = Vec::new();
     for (name, fields) in groups {
-        let fields = Fields::new(fields, report);
-        let has_middlewares = fields.has_section("middlewares");
-        match read_router(&name, fields, proxy.entry_points()) {
+        let (has_middlewares, router) = report.for_router(name.as_str().into(), |report| {
+            let fields = Fields::new(fields, report);
+            (fields.has_section("middlewares"), read_router(&name, fields, proxy.entry_points()))
+        });
+        match router {
             Some(router) => routers.push(router),
             None if has_middlewares && unattached_middlewares.len() < SPELL_CHECKS_MAX => unattached_middlewares.push(name),
             None => report.warn(describe_missing_rule(&name)),

@@ -1,6 +1,7 @@
 //! Runs the decisions on virtual time. A pass has only the state, like the first pass of a new leader.
 
 mod orders;
+mod problems;
 mod sources;
 mod wildcards;
 
