@@ -66,3 +66,7 @@ pub(crate) fn plain_page(status: StatusCode, text: &str) -> Response<Body> {
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response
 }
+
+pub(crate) fn refuse_large_body() -> Response<Body> {
+    plain_page(StatusCode::PAYLOAD_TOO_LARGE, "The body of the request is too large.")
+}

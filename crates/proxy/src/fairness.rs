@@ -7,17 +7,19 @@ use crate::{
     body::{Body, plain_page},
     client::limit_key,
 };
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, Response, StatusCode, request::Parts};
 use std::{
     hash::{BuildHasher, RandomState},
     net::IpAddr,
     ops::ControlFlow::{self, Break, Continue},
     sync::{Arc, LazyLock, OnceLock, atomic::AtomicUsize},
+    task::{Context, Poll, Wake, Waker},
 };
 use swarm_routing::WorkMeter;
 use tokio::{
     runtime::{Builder, Runtime},
-    sync::{Mutex, MutexGuard, Semaphore},
+    sync::{Mutex, MutexGuard, Notify, Semaphore},
 };
 
 /// About the cost of forwarding a plain request.
@@ -56,6 +58,8 @@ pub(crate) struct StackShare {
     pub matching: WorkQueue,
     pub hashing: WorkQueue,
     pub compression: WorkQueue,
+    /// The TLS handshakes with the tasks, which choose the certificates to verify.
+    pub handshakes: WorkQueue,
     pub encoders: Arc<Semaphore>,
     pub rate_limiter_count: AtomicUsize,
 }
@@ -66,6 +70,7 @@ impl Default for StackShare {
             matching: WorkQueue::new(*THREADS_PER_QUEUE),
             hashing: WorkQueue::new(1),
             compression: WorkQueue::new(*THREADS_PER_QUEUE),
+            handshakes: WorkQueue::new(*THREADS_PER_QUEUE),
             encoders: Arc::new(Semaphore::new(STACK_ENCODERS_MAX)),
             rate_limiter_count: AtomicUsize::new(0),
         }
@@ -97,6 +102,27 @@ impl WorkQueue {
             Ok((result, _permit)) => result,
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
+    }
+
+    /// Runs each poll of `future` as one piece of work, so the future holds no thread while it waits. It must not create timers.
+    pub(crate) async fn drive<T: Send + 'static>(&self, mut future: BoxFuture<'static, T>) -> T {
+        let signal = Arc::new(WakeSignal(Notify::new()));
+        loop {
+            let waker = Waker::from(Arc::clone(&signal));
+            match self.run(move || (future.as_mut().poll(&mut Context::from_waker(&waker)), future)).await {
+                (Poll::Ready(result), _) => return result,
+                (Poll::Pending, pending) => future = pending,
+            }
+            signal.0.notified().await;
+        }
+    }
+}
+
+struct WakeSignal(Notify);
+
+impl Wake for WakeSignal {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
     }
 }
 

@@ -152,8 +152,8 @@ async fn serve_route(
         return Box::pin(chain.run(request, client, upstream, work, |request| managers.forward(request, client.origin))).await;
     }
     if chain.is_empty() {
-        return upstream.forward(&served.route, request).await;
+        return upstream.forward(&served.route, &served.stack, request).await;
     }
     // The box keeps the future of a request without middlewares small.
-    Box::pin(chain.run(request, client, upstream, work, |request| upstream.forward(&served.route, request))).await
+    Box::pin(chain.run(request, client, upstream, work, |request| upstream.forward(&served.route, &served.stack, request))).await
 }

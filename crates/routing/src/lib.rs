@@ -22,6 +22,7 @@ mod spelling;
 
 pub mod middleware;
 mod route;
+mod route_encoding;
 mod route_spec;
 
 mod budget;
@@ -41,7 +42,7 @@ pub use meter::WorkMeter;
 pub use middleware::Middleware;
 pub use normalize::{normalize_host, normalize_path, parse_host};
 pub use pattern::{InvalidPattern, Pattern};
-pub use route::{Backend, ManagerPorts, Route, RouteKind, StickyCookie, UpstreamProtocol};
+pub use route::{Backend, ManagerPorts, Route, RouteKind, StickyCookie, TaskTls, UpstreamProtocol};
 pub use route_spec::{InvalidRoute, RouteSpec};
 pub use rule::{RequestHead, Rule, TextMatcher};
 pub use table::RouteTable;

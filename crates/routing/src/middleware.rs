@@ -1,9 +1,12 @@
 //! Defines the settings of the middlewares. The proxy runs them. All header names are valid and in lower case.
 
-use crate::{pattern::Pattern, route::Backend};
+use crate::{
+    pattern::Pattern,
+    route::{Backend, TaskTls, UpstreamProtocol},
+};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Middleware {
@@ -17,6 +20,8 @@ pub enum Middleware {
     RedirectRegex { pattern: Pattern, replacement: String, is_permanent: bool },
     RewritePath(PathRewrite),
     Compress(Compress),
+    ErrorPages(ErrorPages),
+    BodyLimit { bytes_max: u64 },
 }
 
 impl Middleware {
@@ -69,6 +74,27 @@ pub struct ForwardAuth {
     pub response_cookies: Vec<String>,
     pub preserves_method: bool,
     pub preserves_location: bool,
+    /// The client is redirected to this URL if the server responds with 401.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign_in_url: Option<String>,
+}
+
+/// Replaces some responses with the page of another service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorPages {
+    pub statuses: Vec<RangeInclusive<u16>>,
+    /// The first range with the original status gives the new one.
+    pub status_rewrites: Vec<(RangeInclusive<u16>, u16)>,
+    /// The path and query of the page, with the variables `{status}`, `{originalStatus}` and `{url}`.
+    pub target: String,
+    /// The headers that the service receives. `None` sends all.
+    pub request_headers: Option<Vec<String>>,
+    /// The load balancer as the label names it. It sets the remaining fields in each route.
+    pub service: String,
+    pub backends: Vec<Backend>,
+    pub protocol: UpstreamProtocol,
+    pub task_tls: Option<Arc<TaskTls>>,
+    pub passes_host: bool,
 }
 
 /// A token bucket for each source, on each node.

@@ -1,10 +1,12 @@
 //! Defines a route as the managers send it to the proxies.
 
-use crate::{middleware::Middleware, rule::Rule};
+use crate::{middleware::Middleware, route_encoding::RouteExtension, rule::Rule};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use swarm_types::ServiceId;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Route {
     /// Unique in the cluster, and stable while the labels stay. It names the route in metrics and logs.
     pub name: String,
@@ -27,6 +29,8 @@ pub struct Route {
     /// The tasks of all backends form one pool.
     pub backends: Vec<Backend>,
     pub protocol: UpstreamProtocol,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task_tls: Option<Arc<TaskTls>>,
     /// Whether a task receives the client's `Host` header instead of its own address.
     pub passes_host: bool,
     /// Whether a task receives the path as the client sent it, if [`crate::RouteTable::is_unambiguous`] allows that.
@@ -38,6 +42,9 @@ pub struct Route {
     /// Set in the routes of the web UI, which have no backends and belong to no stored service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub managers: Option<ManagerPorts>,
+    /// Set only in the encoding.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) extension: Option<Box<RouteExtension>>,
 }
 
 /// The API ports of the managers.
@@ -82,13 +89,14 @@ impl Route {
         self.name.split_once(['@', ':']).map_or("", |(_, name)| name)
     }
 
-    /// Returns the backends of the route and of its `forwardauth` middlewares.
+    /// Returns the backends of the route and of its middlewares.
     pub fn all_backends(&self) -> impl Iterator<Item = Backend> {
-        let auth_backends = self.middlewares.iter().filter_map(|middleware| match middleware {
-            Middleware::ForwardAuth(auth) => auth.backend,
-            _ => None,
+        let of_middlewares = self.middlewares.iter().flat_map(|middleware| match middleware {
+            Middleware::ForwardAuth(auth) => auth.backend.as_slice(),
+            Middleware::ErrorPages(pages) => pages.backends.as_slice(),
+            _ => &[],
         });
-        self.backends.iter().copied().chain(auth_backends)
+        self.backends.iter().chain(of_middlewares).copied()
     }
 
     /// Returns the DNS names, wildcards and IP addresses in the rule, sorted.
@@ -117,7 +125,9 @@ impl Route {
     /// A proxy reports this text in the status of its node, and the managers look for it there.
     #[must_use]
     pub fn describe_refusal(&self, backend: Backend) -> String {
-        format!("a route of service {} leads to port {}, on which no task listens", self.service_name, backend.port)
+        let uses_tls = self.task_tls.is_some() && self.backends.contains(&backend);
+        let fault = if uses_tls { "accepts TLS with a trusted certificate (see proxy.log)" } else { "listens" };
+        format!("a route of service {} leads to port {}, on which no task {fault}", self.service_name, backend.port)
     }
 
     pub(crate) fn guards(&self) -> impl Iterator<Item = &Middleware> {
@@ -139,10 +149,20 @@ pub struct Backend {
 /// The protocol between the proxy and a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpstreamProtocol {
-    /// HTTP/1.1. A gRPC request uses HTTP/2 without TLS, because gRPC needs it.
+    /// HTTP/1.1. A gRPC request uses HTTP/2, because gRPC needs it.
     Http,
     /// HTTP/2 without TLS.
     H2c,
+}
+
+/// TLS between the proxy and a task. The default verifies the task's address with the root certificates of the node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskTls {
+    /// Replaces the task's address in the handshake and in the verification.
+    pub server_name: Option<String>,
+    /// PEM. Replaces the root certificates of the node.
+    pub roots: Option<String>,
+    pub skips_verification: bool,
 }
 
 /// The cookie that keeps a client on one task.

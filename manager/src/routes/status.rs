@@ -201,7 +201,12 @@ impl StatusView<'_> {
     fn check_port(&self, route: &Route, backend: Backend) -> Option<Finding> {
         let message = route.describe_refusal(backend);
         let is_reported = self.node_messages.iter().any(|reported| reported.contains(&message));
-        is_reported.then(|| Finding::error(ROUTE_CHECK, message, "Correct the port, or make the tasks listen on 0.0.0.0"))
+        let advice = if route.task_tls.is_some() {
+            "Correct the port, the scheme or the serverstransport"
+        } else {
+            "Correct the port, or make the tasks listen on 0.0.0.0"
+        };
+        is_reported.then(|| Finding::error(ROUTE_CHECK, message, advice))
     }
 
     fn describe_certificate(&self, certificate: &Certificate) -> Option<CertificateStatus> {

@@ -4,6 +4,7 @@ use super::{
     basic_auth::PasswordGuard,
     compress::{accepts_gzip, compress_response},
     cors::CorsPolicy,
+    error_pages::{has_page, replace_with_page},
     forward_auth::AuthServer,
     headers::{HeaderEdits, is_https},
     rate_limit::RateLimiter,
@@ -11,12 +12,14 @@ use super::{
     rewrite::rewrite_path,
 };
 use crate::{
-    body::{Body, plain_page},
+    body::{Body, plain_page, refuse_large_body},
     client::ClientInfo,
-    fairness::{RequestWork, StackShare, measure_head, measure_headers},
+    fairness::{RequestWork, measure_head, measure_headers},
     upstream::Upstream,
 };
 use http::{HeaderValue, Request, Response, StatusCode, header::SET_COOKIE, request::Parts};
+use http_body_util::Limited;
+use hyper::body::Body as _;
 use ipnet::IpNet;
 use std::{
     ops::ControlFlow::{self, Break, Continue},
@@ -24,7 +27,7 @@ use std::{
 };
 use swarm_routing::{
     Middleware, Pattern, Route, measure_middleware,
-    middleware::{Compress, PathRewrite, RedirectScheme},
+    middleware::{Compress, ErrorPages, PathRewrite, RedirectScheme},
 };
 
 /// A middleware may scan its settings and the head once without the meter.
@@ -49,6 +52,16 @@ enum Step {
     RedirectRegex { pattern: Pattern, replacement: Arc<str>, is_permanent: bool },
     RewritePath(Arc<PathRewrite>),
     Compress(Compress),
+    ErrorPages(Arc<ErrorPages>),
+    BodyLimit { bytes_max: u64 },
+}
+
+/// The state of one request besides its head.
+struct RequestState<'a> {
+    body: Body,
+    /// The scheme that the client used. A middleware may change `X-Forwarded-Proto` afterwards.
+    is_https: bool,
+    edits: Vec<ResponseEdit<'a>>,
 }
 
 /// The change that a step makes to the response.
@@ -57,6 +70,7 @@ enum ResponseEdit<'a> {
     AddCookie(HeaderValue),
     Cors { policy: &'a CorsPolicy, allowed_origin: Option<HeaderValue> },
     Compress { settings: &'a Compress, accepts_gzip: bool },
+    ErrorPages(&'a Arc<ErrorPages>),
 }
 
 impl Chain {
@@ -83,24 +97,44 @@ impl Chain {
         F: Future<Output = Response<Body>> + Send,
     {
         let (mut head, body) = request.into_parts();
-        let mut edits = Vec::new();
-        let mut response = 'response: {
+        let mut state = RequestState { body, is_https: is_https(&head), edits: Vec::new() };
+        let own_response = 'response: {
             for (step, settings_bytes) in &self.steps {
                 let head_bytes = measure_head(&head);
                 if head_bytes > EDITED_HEAD_BYTES_MAX {
-                    break 'response plain_page(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "The headers are too large.");
+                    break 'response Some(plain_page(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "The headers are too large."));
                 }
                 work.charge((settings_bytes + head_bytes) / SCANNED_BYTES_PER_STEP).await;
-                if let Break(response) = step.apply(&mut head, client, upstream, &mut work, &mut edits).await {
-                    break 'response response;
+                if let Break(response) = step.apply(&mut head, client, upstream, &mut work, &mut state).await {
+                    break 'response Some(response);
                 }
             }
-            next(Request::from_parts(head, body)).await
+            None
+        };
+        let RequestState { body, is_https, mut edits } = state;
+        // As in Traefik, the service of the error pages sees the request after all middlewares.
+        let kept_head = edits.iter().any(|edit| matches!(edit, ResponseEdit::ErrorPages(_))).then(|| Box::new(head.clone()));
+        let mut response = match own_response {
+            Some(response) => response,
+            None => next(Request::from_parts(head, body)).await,
         };
         while let Some(edit) = edits.pop() {
             let head_bytes = measure_headers(response.headers());
             work.charge(head_bytes / SCANNED_BYTES_PER_STEP).await;
-            response = edit.apply(response, work.stack);
+            match edit {
+                ResponseEdit::Headers(edits) => edits.apply(response.headers_mut()),
+                ResponseEdit::AddCookie(cookie) => _ = response.headers_mut().append(SET_COOKIE, cookie),
+                ResponseEdit::Cors { policy, allowed_origin } => policy.edit_response(response.headers_mut(), allowed_origin),
+                ResponseEdit::Compress { settings, accepts_gzip } => {
+                    response = compress_response(settings, accepts_gzip, work.stack, response)
+                }
+                ResponseEdit::ErrorPages(pages) => {
+                    let status = response.status();
+                    if let Some(head) = kept_head.as_deref().filter(|_| has_page(pages, status)) {
+                        response = Box::pin(replace_with_page(pages, head, is_https, response, upstream, &mut work)).await;
+                    }
+                }
+            }
         }
         response
     }
@@ -125,6 +159,8 @@ impl Step {
             }
             Middleware::RewritePath(rewrite) => Self::RewritePath(Arc::new(rewrite)),
             Middleware::Compress(settings) => Self::Compress(settings),
+            Middleware::ErrorPages(pages) => Self::ErrorPages(Arc::new(pages)),
+            Middleware::BodyLimit { bytes_max } => Self::BodyLimit { bytes_max },
         })
     }
 
@@ -134,8 +170,9 @@ impl Step {
         client: &ClientInfo,
         upstream: &Upstream,
         work: &mut RequestWork<'_>,
-        edits: &mut Vec<ResponseEdit<'a>>,
+        state: &mut RequestState<'a>,
     ) -> ControlFlow<Response<Body>> {
+        let edits = &mut state.edits;
         match self {
             Self::BasicAuth(guard) => guard.authenticate(&mut head.headers, client.origin, &work.stack.hashing).await?,
             Self::ForwardAuth(server) => {
@@ -171,21 +208,19 @@ impl Step {
                 }
             }
             Self::Compress(settings) => edits.push(ResponseEdit::Compress { settings, accepts_gzip: accepts_gzip(head) }),
+            Self::ErrorPages(pages) => edits.push(ResponseEdit::ErrorPages(pages)),
+            Self::BodyLimit { bytes_max } => limit_body(&mut state.body, *bytes_max)?,
         }
         Continue(())
     }
 }
 
-impl ResponseEdit<'_> {
-    fn apply(self, mut response: Response<Body>, stack: &Arc<StackShare>) -> Response<Body> {
-        match self {
-            Self::Headers(edits) => edits.apply(response.headers_mut()),
-            Self::AddCookie(cookie) => {
-                response.headers_mut().append(SET_COOKIE, cookie);
-            }
-            Self::Cors { policy, allowed_origin } => policy.edit_response(response.headers_mut(), allowed_origin),
-            Self::Compress { settings, accepts_gzip } => return compress_response(settings, accepts_gzip, stack, response),
-        }
-        response
+/// A body of unknown length breaks off at the limit, so the task never receives it as a complete request.
+fn limit_body(body: &mut Body, bytes_max: u64) -> ControlFlow<Response<Body>> {
+    match body.size_hint().exact() {
+        Some(bytes) if bytes > bytes_max => return Break(refuse_large_body()),
+        Some(_) => {}
+        None => *body = Body::wrap(Limited::new(std::mem::replace(body, Body::empty()), bytes_max.try_into().unwrap_or(usize::MAX))),
     }
+    Continue(())
 }

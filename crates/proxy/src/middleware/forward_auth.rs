@@ -1,10 +1,10 @@
 //! Runs the middleware `forwardauth`. A server sees the head of each request. The client gets the server's response unless it is a 2xx.
 
-use super::headers::{header_text, is_same_variable, path_and_query, remove_headers};
+use super::headers::{MESSAGE_HEADERS, copy_headers, header_text, is_same_variable, path_and_query, remove_headers};
 use crate::{
     body::{Body, BoxError, plain_page},
     fairness::RequestWork,
-    upstream::Upstream,
+    upstream::{Upstream, build_client_config},
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::{BodyExt, Limited};
@@ -31,25 +31,10 @@ const APPROVAL_BYTES_MAX: usize = 16 * 1024;
 const APPROVAL_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Shorter than the keep-alive time of common servers, so a request does not meet a closing connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// These headers describe one connection or one body, so they never move to another message.
-const MESSAGE_HEADERS: &[&str] =
-    &["connection", "keep-alive", "upgrade", "te", "trailer", "transfer-encoding", "content-length", "expect", "host"];
 
 /// Connects to servers outside the cluster, and trusts the root certificates of the host.
 static EXTERNAL_CLIENT: LazyLock<Client<HttpsConnector<HttpConnector>, Body>> = LazyLock::new(|| {
-    let loaded = rustls_native_certs::load_native_certs();
-    for error in loaded.errors {
-        tracing::warn!(%error, "could not read root certificates for forwardauth");
-    }
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(loaded.certs);
-    let builder = rustls::ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
-    let tls = builder
-        .with_safe_default_protocol_versions()
-        .expect("the default provider supports the default versions")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+    let connector = HttpsConnectorBuilder::new().with_tls_config(build_client_config(None)).https_or_http().enable_http1().build();
     Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).build(connector)
 });
 
@@ -60,6 +45,7 @@ pub(super) struct AuthServer {
     host: HeaderValue,
     /// The scheme and the authority.
     origin: String,
+    sign_in_url: Option<HeaderValue>,
     /// Only the first of consecutive failures is logged.
     is_failing: AtomicBool,
 }
@@ -72,6 +58,7 @@ impl AuthServer {
             host: authority.parse()?,
             origin: format!("{}://{authority}", address.scheme_str().unwrap_or("http")),
             uri: if settings.backend.is_some() { address.path_and_query().cloned().map(Uri::from).unwrap_or_default() } else { address },
+            sign_in_url: settings.sign_in_url.as_ref().map(HeaderValue::try_from).transpose()?,
             is_failing: AtomicBool::new(false),
             settings,
         })
@@ -156,6 +143,11 @@ impl AuthServer {
     }
 
     fn adapt_denial(&self, denial: Response<Body>) -> Response<Body> {
+        if let Some(url) = self.sign_in_url.as_ref().filter(|_| denial.status() == StatusCode::UNAUTHORIZED) {
+            let mut redirect = plain_page(StatusCode::FOUND, "This page needs a login.");
+            redirect.headers_mut().insert(header::LOCATION, url.clone());
+            return redirect;
+        }
         let (head, body) = denial.into_parts();
         let mut response = Response::new(body);
         *response.status_mut() = head.status;
@@ -169,11 +161,5 @@ impl AuthServer {
             response.headers_mut().insert(header::LOCATION, absolute);
         }
         response
-    }
-}
-
-fn copy_headers(from: &HeaderMap, to: &mut HeaderMap, should_copy: impl Fn(&str) -> bool) {
-    for (name, value) in from.iter().filter(|(name, _)| !MESSAGE_HEADERS.contains(&name.as_str()) && should_copy(name.as_str())) {
-        to.append(name, value.clone());
     }
 }

@@ -7,6 +7,10 @@ use http::{
     uri::PathAndQuery,
 };
 
+/// These headers describe one connection or one body, so they never move to another message.
+pub(super) const MESSAGE_HEADERS: &[&str] =
+    &["connection", "keep-alive", "upgrade", "te", "trailer", "transfer-encoding", "content-length", "expect", "host"];
+
 /// An empty value removes the header.
 pub(super) struct HeaderEdits(Vec<(HeaderName, HeaderValue)>);
 
@@ -48,6 +52,12 @@ pub(super) fn path_and_query(head: &Parts) -> &str {
 pub(super) fn add_vary(headers: &mut HeaderMap, name: &'static str) {
     if !list_items(headers, VARY).any(|item| item.eq_ignore_ascii_case(name)) {
         headers.append(VARY, HeaderValue::from_static(name));
+    }
+}
+
+pub(super) fn copy_headers(from: &HeaderMap, to: &mut HeaderMap, should_copy: impl Fn(&str) -> bool) {
+    for (name, value) in from.iter().filter(|(name, _)| !MESSAGE_HEADERS.contains(&name.as_str()) && should_copy(name.as_str())) {
+        to.append(name, value.clone());
     }
 }
 

@@ -43,6 +43,11 @@ pub(super) fn redirect_by_pattern(
     target.map_or(Continue(()), |target| Break(redirect(head, &target, is_permanent)))
 }
 
+pub(super) fn format_request_url(is_https: bool, head: &Parts) -> String {
+    let (host, port) = split_authority(head);
+    format_url(is_https, host, port, head)
+}
+
 fn default_port(is_https: bool) -> u16 {
     if is_https { 443 } else { 80 }
 }

@@ -6,8 +6,9 @@
 use super::{
     sockets::SocketSource,
     task_socket::{FAST_PROBE_INTERVAL, TaskSocket},
+    tls_client::connect_tls,
 };
-use crate::body::Body;
+use crate::{body::Body, fairness::WorkQueue};
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use http::{Request, Response};
 use hyper::{
@@ -15,8 +16,10 @@ use hyper::{
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use std::{error::Error as _, io, net::SocketAddrV4, pin::pin, thread::ThreadId, time::Duration};
+use std::{error::Error as _, io, net::SocketAddrV4, pin::pin, sync::Arc, thread::ThreadId, time::Duration};
+use swarm_routing::TaskTls;
 use tokio::time::timeout;
+use tokio_util::either::Either;
 
 /// Allows the third retransmission of the first segment, after 7 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -60,6 +63,14 @@ impl From<TrySendError<Request<Body>>> for SendError {
     }
 }
 
+/// The kind of connection that a request needs.
+#[derive(Clone, Copy)]
+pub(super) struct Transport<'a> {
+    pub is_http2: bool,
+    /// With the queue for the handshake.
+    pub tls: Option<(&'a Arc<TaskTls>, &'a WorkQueue)>,
+}
+
 enum RequestSender {
     Http1(http1::SendRequest<Body>),
     Http2(http2::SendRequest<Body>),
@@ -69,15 +80,23 @@ pub(super) struct TaskConnection {
     sender: RequestSender,
     socket: TaskSocket,
     port: u16,
+    /// Only a route with equal settings reuses the connection, so no route skips its own verification.
+    tls: Option<Arc<TaskTls>>,
     /// Runs the loop of the connection.
     thread: ThreadId,
 }
 
 impl TaskConnection {
     /// The errors of the connection's loop reach the request or its body.
-    pub(super) async fn open(source: &SocketSource, address: SocketAddrV4, is_http2: bool) -> io::Result<Self> {
+    pub(super) async fn open(source: &SocketSource, address: SocketAddrV4, Transport { is_http2, tls }: Transport<'_>) -> io::Result<Self> {
         let socket = TaskSocket::new(timeout(CONNECT_TIMEOUT, source.create_socket().await?.connect(address.into())).await??)?;
-        let stream = TokioIo::new(socket.clone());
+        let stream = TokioIo::new(match tls {
+            None => Either::Left(socket.clone()),
+            Some((settings, queue)) => {
+                let handshake = connect_tls(socket.clone(), *address.ip(), Arc::clone(settings), is_http2).map_ok(Box::new).boxed();
+                Either::Right(timeout(CONNECT_TIMEOUT, queue.drive(handshake)).await??)
+            }
+        });
         let sender = if is_http2 {
             let mut builder = http2::Builder::new(TokioExecutor::new());
             builder.initial_stream_window_size(STREAM_WINDOW_BYTES).max_header_list_size(BUFFER_BYTES_MAX);
@@ -94,12 +113,19 @@ impl TaskConnection {
             tokio::spawn(connection.with_upgrades());
             RequestSender::Http1(sender)
         };
-        Ok(Self { sender, socket, port: address.port(), thread: std::thread::current().id() })
+        Ok(Self {
+            sender,
+            socket,
+            port: address.port(),
+            tls: tls.map(|(settings, _)| Arc::clone(settings)),
+            thread: std::thread::current().id(),
+        })
     }
 
-    pub(super) fn is_ready_for(&self, thread: ThreadId, port: u16, is_http2: bool) -> bool {
+    pub(super) fn is_ready_for(&self, thread: ThreadId, port: u16, Transport { is_http2, tls }: Transport<'_>) -> bool {
         self.thread == thread
             && self.port == port
+            && self.tls.as_ref() == tls.map(|(settings, _)| settings)
             && match &self.sender {
                 RequestSender::Http1(sender) => !is_http2 && sender.is_ready(),
                 RequestSender::Http2(sender) => is_http2 && sender.is_ready(),

@@ -3,6 +3,7 @@
 //! Each request has its own connection, because a manager limits and closes connections per user. The connection first asks whether the
 //! manager has a quorum, so the request itself is sent only once.
 
+use super::tls_client::build_client_config;
 use crate::{
     body::{Body, BoxError, plain_page},
     headers,
@@ -12,10 +13,6 @@ use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, pem::PemObject as _},
-};
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     collections::HashMap,
@@ -53,13 +50,7 @@ pub(crate) struct Managers {
 impl Managers {
     /// With an invalid root every handshake fails.
     pub(crate) fn new(ports: &ManagerPorts) -> Self {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::from_pem_slice(ports.ca_certificate.as_bytes()));
-        let config = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .expect("the default provider supports the default versions")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let config = build_client_config(Some(&ports.ca_certificate));
         Self { ports: ports.clone(), connector: Arc::new(config).into(), preferred: AtomicUsize::new(0), queues: Mutex::default() }
     }
 

@@ -9,28 +9,32 @@ mod sockets;
 mod task;
 mod task_socket;
 mod task_table;
+mod tls_client;
 mod upload;
 
 pub(crate) use managers::Managers;
 pub(crate) use sockets::SocketSource;
+pub(crate) use tls_client::build_client_config;
 
 use crate::{
-    body::{Body, BoxError, FramePoll, plain_page},
+    body::{Body, BoxError, FramePoll, plain_page, refuse_large_body},
+    fairness::{StackShare, WorkQueue},
     headers,
 };
 use bytes::Bytes;
-use connection::{SendError, TaskConnection};
+use connection::{SendError, TaskConnection, Transport};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderValue, Request, Response, StatusCode, Version, header, request::Parts};
 use hyper::body::{Body as HttpBody, Incoming, SizeHint};
 use std::{
     net::SocketAddrV4,
     pin::{Pin, pin},
+    sync::Arc,
     task::Context,
     time::{Duration, Instant},
 };
 use swarm_metrics::Counter;
-use swarm_routing::{Backend, Route, StickyCookie, UpstreamProtocol};
+use swarm_routing::{Backend, Route, StickyCookie, TaskTls, UpstreamProtocol, middleware::ErrorPages};
 use task::TaskLease;
 use task_table::{Selector, TaskTable};
 use tokio::time::{sleep, timeout};
@@ -65,6 +69,7 @@ pub(crate) struct Upstream {
 struct Destination<'a> {
     backends: &'a [Backend],
     protocol: UpstreamProtocol,
+    tls: Option<(&'a Arc<TaskTls>, &'a WorkQueue)>,
     is_grpc: bool,
     passes_host: bool,
     sticky_cookie: Option<&'a StickyCookie>,
@@ -76,11 +81,24 @@ impl Upstream {
     }
 
     /// Returns the response of a task of the route, or an error page.
-    pub(crate) fn forward(&self, route: &Route, request: Request<Body>) -> impl Future<Output = Response<Body>> {
+    pub(crate) fn forward<'a>(
+        &'a self,
+        route: &'a Route,
+        stack: &'a StackShare,
+        request: Request<Body>,
+    ) -> impl Future<Output = Response<Body>> {
         let sticky_cookie = route.sticky_cookie.as_ref();
         let is_grpc = headers::is_grpc(request.headers());
+        let tls = route.task_tls.as_ref().map(|settings| (settings, &stack.handshakes));
         self.send(
-            Destination { backends: &route.backends, protocol: route.protocol, is_grpc, passes_host: route.passes_host, sticky_cookie },
+            Destination {
+                backends: &route.backends,
+                protocol: route.protocol,
+                tls,
+                is_grpc,
+                passes_host: route.passes_host,
+                sticky_cookie,
+            },
             request,
         )
     }
@@ -88,13 +106,25 @@ impl Upstream {
     /// Like [`Self::forward`], for a request of the proxy itself. The request has a path as its target, and a `Host` header.
     pub(crate) async fn send_to(&self, backend: Backend, request: Request<Body>) -> Response<Body> {
         let protocol = UpstreamProtocol::Http;
-        self.send(Destination { backends: &[backend], protocol, is_grpc: false, passes_host: true, sticky_cookie: None }, request).await
+        self.send(
+            Destination { backends: &[backend], protocol, tls: None, is_grpc: false, passes_host: true, sticky_cookie: None },
+            request,
+        )
+        .await
+    }
+
+    /// Like [`Self::send_to`], for the service of an `errors` middleware.
+    pub(crate) async fn fetch_page(&self, pages: &ErrorPages, stack: &StackShare, request: Request<Body>) -> Response<Body> {
+        let &ErrorPages { protocol, passes_host, .. } = pages;
+        let tls = pages.task_tls.as_ref().map(|settings| (settings, &stack.handshakes));
+        self.send(Destination { backends: &pages.backends, protocol, tls, is_grpc: false, passes_host, sticky_cookie: None }, request).await
     }
 
     async fn send(&self, destination: Destination<'_>, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let is_grpc = destination.is_grpc;
         let is_http2 = (is_grpc || destination.protocol == UpstreamProtocol::H2c) && !head.headers.contains_key(header::UPGRADE);
+        let transport = Transport { is_http2, tls: destination.tls };
         let is_idempotent = head.method.is_idempotent();
         let silence_max = if is_idempotent { SILENCE_BEFORE_REPEAT } else { SILENCE_BEFORE_FAILURE };
         let upload = Upload::new(body, is_grpc);
@@ -105,11 +135,11 @@ impl Upstream {
             if attempt > 0 {
                 self.retries.inc();
             }
-            let (lease, mut connection) = match self.connect(&selector, is_http2).await {
+            let (lease, mut connection) = match self.connect(&selector, transport).await {
                 Ok(connected) => connected,
                 Err(status) => return error_page(status),
             };
-            let Ok(request) = build_request(&head, body, lease.address, destination.passes_host, is_http2) else {
+            let Ok(request) = build_request(&head, body, lease.address, destination.passes_host, transport) else {
                 return error_page(StatusCode::BAD_REQUEST);
             };
             let counted = lease.start_attempt();
@@ -147,16 +177,16 @@ impl Upstream {
         error_page(StatusCode::BAD_GATEWAY)
     }
 
-    async fn connect(&self, selector: &Selector<'_>, is_http2: bool) -> Result<(TaskLease, TaskConnection), StatusCode> {
+    async fn connect(&self, selector: &Selector<'_>, transport: Transport<'_>) -> Result<(TaskLease, TaskConnection), StatusCode> {
         let now = Instant::now();
         let mut first = self.tasks.choose(selector, &[], now);
-        if let Some(connection) = first.as_ref().and_then(|lease| lease.take_pooled(is_http2, now))
+        if let Some(connection) = first.as_ref().and_then(|lease| lease.take_pooled(transport, now))
             && let Some(lease) = first.take()
         {
             return Ok((lease, connection));
         }
         // The box keeps the future of a request small.
-        Box::pin(timeout(SEARCH_TIMEOUT, self.search(selector, first, is_http2))).await.unwrap_or(Err(StatusCode::GATEWAY_TIMEOUT))
+        Box::pin(timeout(SEARCH_TIMEOUT, self.search(selector, first, transport))).await.unwrap_or(Err(StatusCode::GATEWAY_TIMEOUT))
     }
 
     /// Connects to one task after the other until one accepts. Starts again while a task is about to serve.
@@ -164,7 +194,7 @@ impl Upstream {
         &self,
         selector: &Selector<'_>,
         mut first: Option<TaskLease>,
-        is_http2: bool,
+        transport: Transport<'_>,
     ) -> Result<(TaskLease, TaskConnection), StatusCode> {
         let mut tried = Vec::new();
         let mut connects = FuturesUnordered::new();
@@ -181,7 +211,7 @@ impl Upstream {
                 }
                 self.retries.inc_by(u64::from(!tried.is_empty()));
                 tried.push(lease.address);
-                connects.push(self.open(lease, is_http2));
+                connects.push(self.open(lease, transport));
             }
             if !connects.is_empty() {
                 if let Ok(Some(Some(connected))) = timeout(delay, connects.next()).await {
@@ -201,9 +231,9 @@ impl Upstream {
         }
     }
 
-    async fn open(&self, lease: TaskLease, is_http2: bool) -> Option<(TaskLease, TaskConnection)> {
+    async fn open(&self, lease: TaskLease, transport: Transport<'_>) -> Option<(TaskLease, TaskConnection)> {
         let source = if lease.task.is_encrypted { &self.encrypted } else { &self.plain };
-        let mut opening = pin!(TaskConnection::open(source, lease.address, is_http2));
+        let mut opening = pin!(TaskConnection::open(source, lease.address, transport));
         let mut counted = None;
         let (result, avoidance) = match timeout(HEDGE_DELAY, &mut opening).await {
             Ok(result) => (result, AVOIDANCE_AFTER_ERROR),
@@ -220,7 +250,12 @@ impl Upstream {
                 Some((lease, connection))
             }
             Err(error) => {
-                if error.kind() == std::io::ErrorKind::ConnectionRefused {
+                // A task that fails the TLS handshake has started, so requests do not wait for it.
+                let is_bad_handshake = error.kind() == std::io::ErrorKind::InvalidData;
+                if is_bad_handshake {
+                    lease.task.record_connect(lease.address.port());
+                }
+                if is_bad_handshake || error.kind() == std::io::ErrorKind::ConnectionRefused {
                     lease.task.record_refusal(lease.address.port(), Instant::now());
                 }
                 if let Some(counted) = counted.or_else(|| lease.start_connect_attempt()) {
@@ -245,12 +280,20 @@ fn is_failure_of_task(result: &Result<Response<Incoming>, SendError>) -> bool {
 fn error_page(status: StatusCode) -> Response<Body> {
     match status {
         StatusCode::SERVICE_UNAVAILABLE => plain_page(status, "The service has no healthy task."),
+        StatusCode::PAYLOAD_TOO_LARGE => refuse_large_body(),
         _ if status.is_client_error() => plain_page(status, "The request is incomplete or invalid."),
         _ => plain_page(status, "The service sent no valid response."),
     }
 }
 
-fn build_request(head: &Parts, body: Body, address: SocketAddrV4, passes_host: bool, is_http2: bool) -> http::Result<Request<Body>> {
+fn build_request(
+    head: &Parts,
+    body: Body,
+    address: SocketAddrV4,
+    passes_host: bool,
+    transport: Transport<'_>,
+) -> http::Result<Request<Body>> {
+    let is_http2 = transport.is_http2;
     let mut head = head.clone();
     if !passes_host || head.headers.get(header::HOST).is_none_or(HeaderValue::is_empty) {
         head.headers.insert(header::HOST, HeaderValue::try_from(address.to_string())?);
@@ -267,7 +310,8 @@ fn build_request(head: &Parts, body: Body, address: SocketAddrV4, passes_host: b
     }
     head.version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
     if is_http2 && let Some(host) = head.headers.remove(header::HOST) {
-        head.uri = http::uri::Builder::from(head.uri).scheme("http").authority(host.as_bytes()).build()?;
+        let scheme = if transport.tls.is_some() { "https" } else { "http" };
+        head.uri = http::uri::Builder::from(head.uri).scheme(scheme).authority(host.as_bytes()).build()?;
     }
     Ok(Request::from_parts(head, body))
 }

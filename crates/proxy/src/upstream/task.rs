@@ -2,7 +2,7 @@
 
 use super::{
     canary::{CountedAttempt, TaskGroup},
-    connection::TaskConnection,
+    connection::{TaskConnection, Transport},
 };
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
@@ -152,10 +152,10 @@ impl TaskLease {
         self.group.as_ref().filter(|_| !self.task.is_starting(Instant::now())).map(TaskGroup::start_attempt)
     }
 
-    pub(super) fn take_pooled(&self, is_http2: bool, now: Instant) -> Option<TaskConnection> {
+    pub(super) fn take_pooled(&self, transport: Transport<'_>, now: Instant) -> Option<TaskConnection> {
         let thread = std::thread::current().id();
         let pool = &mut self.task.state.lock().pool;
-        let index = pool.iter().rposition(|(connection, _)| connection.is_ready_for(thread, self.address.port(), is_http2))?;
+        let index = pool.iter().rposition(|(connection, _)| connection.is_ready_for(thread, self.address.port(), transport))?;
         let (connection, used_at) = pool.remove(index);
         (now < used_at + POOL_IDLE_MAX).then_some(connection)
     }

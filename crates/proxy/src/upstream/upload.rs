@@ -3,6 +3,7 @@
 use crate::body::{Body, BoxError, FramePoll};
 use bytes::Bytes;
 use http::StatusCode;
+use http_body_util::LengthLimitError;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use parking_lot::Mutex;
 use std::{
@@ -52,7 +53,7 @@ impl Upload {
         Some(Body::wrap(body))
     }
 
-    /// Returns the status for a client that broke or stalled its body.
+    /// Returns the status for a client that broke or stalled its body, or exceeded its limit.
     pub(super) fn client_error(&self) -> Option<StatusCode> {
         self.0.as_ref()?.lock().client_error
     }
@@ -100,9 +101,10 @@ impl HttpBody for AttemptBody {
                 (Some(data), Some(recorded)) if recorded.len() + data.len() <= RECORDED_BYTES_MAX => recorded.extend_from_slice(data),
                 _ => state.recorded = None,
             },
-            Some(Err(_)) => {
+            Some(Err(error)) => {
                 state.recorded = None;
-                state.client_error = Some(StatusCode::BAD_REQUEST);
+                state.client_error =
+                    Some(if error.is::<LengthLimitError>() { StatusCode::PAYLOAD_TOO_LARGE } else { StatusCode::BAD_REQUEST });
             }
             None => state.source = Body::empty(),
         }

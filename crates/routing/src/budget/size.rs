@@ -3,6 +3,7 @@
 use crate::{
     middleware::{Middleware, PasswordHash, PathRewrite, RateSource},
     pattern::Pattern,
+    route::TaskTls,
     rule::{Rule, TextMatcher},
 };
 use std::ops::Add;
@@ -59,6 +60,11 @@ impl Footprint {
         Self { header_bytes: texts.bytes, ..texts }
     }
 
+    pub(crate) fn of_pool(backend_count: usize, tls: Option<&TaskTls>) -> Self {
+        let of_tls = |tls: &TaskTls| Self::of_bytes(MIDDLEWARE_BYTES) + Self::of_texts(tls.server_name.iter().chain(&tls.roots));
+        Self::of_bytes(backend_count * ITEM_BYTES) + tls.map(of_tls).unwrap_or_default()
+    }
+
     pub(crate) fn of_rule(rule: &Rule) -> Self {
         let of_matcher = |matcher: &TextMatcher| match matcher {
             TextMatcher::Exact(text) => Self::of_texts([text]),
@@ -83,7 +89,7 @@ impl Footprint {
                     + auth.users.values().map(Self::of_hash).sum()
             }
             Middleware::ForwardAuth(auth) => {
-                Self::of_header_texts([&auth.address])
+                Self::of_header_texts(auth.sign_in_url.iter().chain([&auth.address]))
                     + Self::of_texts(auth.request_headers.iter().chain(&auth.response_headers).chain(&auth.response_cookies))
                     + Self::of_patterns(&auth.response_header_pattern)
             }
@@ -98,7 +104,11 @@ impl Footprint {
                     + Self::of_patterns(&cors.origin_patterns)
                     + Self::of_headers(&[&cors.preflight, &cors.response])
             }
-            Middleware::RedirectScheme(_) => Self::default(),
+            Middleware::ErrorPages(pages) => {
+                Self::of_bytes((pages.statuses.len() + pages.status_rewrites.len()) * ITEM_BYTES)
+                    + Self::of_texts(pages.request_headers.iter().flatten().chain([&pages.target, &pages.service]))
+            }
+            Middleware::RedirectScheme(_) | Middleware::BodyLimit { .. } => Self::default(),
             Middleware::RedirectRegex { pattern, replacement, .. }
             | Middleware::RewritePath(PathRewrite::ReplaceRegex { pattern, replacement }) => {
                 Self { group_references: replacement.matches('$').count(), ..Self::of_texts([replacement]) } + Self::of_patterns([pattern])

@@ -6,11 +6,7 @@ use super::{
     service::{LabeledService, stack_of},
 };
 use crate::{
-    budget::{
-        BudgetOwner, Limit, StackUsage, TABLE_BYTES_MAX, find_fair_share, select_fitting,
-        size::{Footprint, ITEM_BYTES},
-        sum_by_owner,
-    },
+    budget::{BudgetOwner, Limit, StackUsage, TABLE_BYTES_MAX, find_fair_share, select_fitting, size::Footprint, sum_by_owner},
     labels::{Report, Router, measure_expressions},
     route::RouteKind,
 };
@@ -106,7 +102,7 @@ fn measure_references<'a>(router: &Router<'a>, kind: RouteKind, service: &'a Lab
     // Building the route reports the problems.
     match resolver.resolve_references(router, kind, service, &mut Report::default()) {
         Ok((pool, middlewares)) => {
-            Footprint::of_bytes(pool.backends.len() * ITEM_BYTES)
+            pool.footprint()
                 + Footprint::of_header_texts(pool.options.sticky_cookie.iter().flat_map(|cookie| [&cookie.name, &cookie.attributes]))
                 + middlewares.footprint
         }

@@ -7,13 +7,14 @@
 
 use super::{
     auth_servers::AuthServers,
+    pools::Pool,
     service::{LabeledService, is_settings},
 };
 use crate::{
     budget::size::Footprint,
     grants::{advise_grant, defined_name, find_proxy_middleware, middleware_name, qualify_middleware},
     labels::{MiddlewareDefinition, Report},
-    middleware::Middleware,
+    middleware::{ErrorPages, Middleware},
     spelling::suggestion,
 };
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ use swarm_types::{
 
 /// A route with more references is closed. The limit also ends a chain that contains itself.
 const REFERENCES_MAX: usize = 64;
+/// Each `errors` middleware of each router collects a pool. Further ones have no effect.
+const ERROR_PAGES_MAX: usize = 8;
 
 pub(super) struct MiddlewareIndex<'a> {
     settings: &'a LabeledService<'a>,
@@ -37,6 +40,41 @@ pub(super) struct MiddlewareIndex<'a> {
 pub(super) struct ResolvedMiddlewares<'a> {
     pub(super) steps: Vec<&'a Middleware>,
     pub(super) footprint: Footprint,
+    /// For each `errors` middleware in `steps`, the reference to its load balancer and the service that defines the middleware.
+    page_references: Vec<(&'a str, &'a LabeledService<'a>)>,
+    /// In the same order. A middleware without a pool is left out of the route.
+    page_pools: Vec<Option<Pool>>,
+}
+
+impl ResolvedMiddlewares<'_> {
+    /// A route works without its error pages, so a missing load balancer causes only a warning.
+    pub(super) fn resolve_page_pools(&mut self, find: impl Fn(&str, &LabeledService<'_>) -> Result<Pool, String>, report: &mut Report) {
+        for (index, (reference, owner)) in self.page_references.iter().enumerate() {
+            let pool = match defined_name(reference) {
+                _ if index >= ERROR_PAGES_MAX => Err(format!("a route can have {ERROR_PAGES_MAX} of them")),
+                Some(name) => find(&name, owner),
+                None => Err(format!("its service {reference} is not supported")),
+            };
+            let pool = pool.map_err(|reason| report.warn(format!("an errors middleware has no effect: {}", owner.disclose(reason)))).ok();
+            self.footprint = self.footprint + pool.iter().map(Pool::footprint).sum();
+            self.page_pools.push(pool);
+        }
+    }
+
+    pub(super) fn copy_steps(&self) -> impl Iterator<Item = Middleware> {
+        let mut pools = self.page_pools.iter();
+        self.steps.iter().filter_map(move |&step| {
+            let Middleware::ErrorPages(pages) = step else { return Some(step.clone()) };
+            let Pool { backends, options } = pools.next()?.as_ref()?;
+            Some(Middleware::ErrorPages(ErrorPages {
+                backends: backends.clone(),
+                protocol: options.protocol,
+                task_tls: options.task_tls.clone(),
+                passes_host: options.passes_host,
+                ..pages.clone()
+            }))
+        })
+    }
 }
 
 struct SharedMiddleware<'a> {
@@ -112,6 +150,9 @@ impl<'a> MiddlewareIndex<'a> {
             match &owner.definitions.middlewares[&name] {
                 MiddlewareDefinition::Steps(steps) => {
                     resolved.steps.extend(steps);
+                    if let [Middleware::ErrorPages(pages)] = steps.as_slice() {
+                        resolved.page_references.push((&pages.service, owner));
+                    }
                     // Resolving a reference takes time for each router, even if it adds no step.
                     resolved.footprint = resolved.footprint + Footprint::of_texts([&name]) + self.footprints[&(owner.id, name)];
                 }

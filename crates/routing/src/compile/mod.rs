@@ -173,14 +173,16 @@ impl<'a> Resolver<'a> {
             rule_text: router.rule_text.clone(),
             priority: router.priority,
             tls_domains: router.tls_domains.clone(),
-            middlewares: redirect.into_iter().chain(middlewares.steps.iter().copied().cloned()).collect(),
+            middlewares: redirect.into_iter().chain(middlewares.copy_steps()).collect(),
             backends: pool.backends,
             protocol: pool.options.protocol,
+            task_tls: pool.options.task_tls,
             passes_host: pool.options.passes_host,
             keeps_path,
             sticky_cookie: pool.options.sticky_cookie,
             closed,
             managers: None,
+            extension: None,
         };
         if router.implied_kind != Some(kind) || route.closed.is_some() {
             return Some(route);
@@ -202,11 +204,17 @@ impl<'a> Resolver<'a> {
         if let Some(reason) = service.error.as_ref().or(router.defect.as_ref()) {
             return Err(reason.clone());
         }
-        let pool = self.pools.resolve(router, service, report)?;
+        let pool = self.check_guarded(self.pools.resolve(router, service, report)?)?;
+        let defaults = list_default_middlewares(self.proxy.entry_points(), kind);
+        let mut middlewares = self.middlewares.resolve(&defaults, &router.middlewares, service)?;
+        middlewares.resolve_page_pools(|name, owner| self.check_guarded(self.pools.collect_pool(name, owner)?), report);
+        Ok((pool, middlewares))
+    }
+
+    fn check_guarded(&self, pool: Pool) -> Result<Pool, String> {
         if pool.backends.iter().any(|backend| self.unguarded.contains(&backend.service)) {
             return Err(GUARD_MISSING.to_owned());
         }
-        let defaults = list_default_middlewares(self.proxy.entry_points(), kind);
-        Ok((pool, self.middlewares.resolve(&defaults, &router.middlewares, service)?))
+        Ok(pool)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::service::{LabeledService, check_reachable, exclusive_network, stack_of};
 use crate::{
+    budget::size::Footprint,
     grants::{advise_grant, defined_name, is_label_granted, pool_grant},
     labels::{LoadBalancer, PoolOptions, Report, Router, Target, defined_objects},
     route::Backend,
@@ -19,6 +20,12 @@ const SUGGESTIONS_MAX: usize = 16;
 pub(super) struct Pool {
     pub(super) backends: Vec<Backend>,
     pub(super) options: PoolOptions,
+}
+
+impl Pool {
+    pub(super) fn footprint(&self) -> Footprint {
+        Footprint::of_pool(self.backends.len(), self.options.task_tls.as_deref())
+    }
 }
 
 #[derive(Default)]
@@ -45,6 +52,7 @@ pub(super) fn pool_name(router: &Router<'_>, service: &LabeledService<'_>) -> Op
 impl<'a> PoolIndex<'a> {
     pub(super) fn insert(&mut self, service: &'a LabeledService<'a>, report: &mut Report) {
         self.targeted.extend(service.definitions.routers.iter().filter_map(|router| Some(service.qualify(&pool_name(router, service)?))));
+        self.targeted.extend(service.definitions.error_page_services().filter_map(defined_name).map(|name| service.qualify(&name)));
         for (name, definition) in &service.definitions.load_balancers {
             let load_balancer = check_usable(service).and_then(|()| definition.as_ref().map_err(String::clone));
             let members = self.members.entry(service.qualify(name)).or_default();
@@ -112,7 +120,7 @@ impl<'a> PoolIndex<'a> {
     }
 
     /// The referrer's own definition sets the options. Without one, the oldest usable definition does.
-    fn collect_pool(&self, name: &str, referrer: &LabeledService<'_>) -> Result<Pool, String> {
+    pub(super) fn collect_pool(&self, name: &str, referrer: &LabeledService<'_>) -> Result<Pool, String> {
         let inside = self.members.get(&referrer.qualify(name));
         if let Some(policy) =
             referrer.policy.filter(|policy| inside.is_none() && !is_label_granted(&policy.grants, &pool_grant(name).value))

@@ -38,11 +38,13 @@ impl RouteSet {
             middlewares: Vec::new(),
             backends: Vec::new(),
             protocol: UpstreamProtocol::Http,
+            task_tls: None,
             passes_host: true,
             keeps_path: false,
             sticky_cookie: None,
             closed: None,
             managers: Some(managers.clone()),
+            extension: None,
         };
         let middlewares = vec![redirect_to_https(proxy, true)];
         let twin = Route { name: format!("http/{NAME}"), kind: RouteKind::RedirectTwin, middlewares, ..route.clone() };

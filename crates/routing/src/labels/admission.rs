@@ -2,7 +2,7 @@
 //!
 //! The check reads each label alone, and also those that the proxy ignores, because Traefik itself may run in the cluster.
 
-use super::{fields::split_list, guards::parse_address, swarm_route::is_route_label, traefik::is_traefik_label};
+use super::{fields::split_list, guards::parse_address, swarm_route::is_route_label, traefik::is_traefik_label, transport::parse_roots};
 use crate::{
     grants::{defined_name, is_host_granted, is_label_granted},
     normalize::parse_host,
@@ -16,7 +16,8 @@ use swarm_types::{
 };
 
 /// The settings that name no file, no server and no other object, by section. Each includes the keys below it.
-const FREE_SETTINGS: [(&str, &str); 3] = [
+const FREE_SETTINGS: [(&str, &str); 4] = [
+    ("serverstransports", "insecureskipverify servername disablehttp2"),
     ("routers", "entrypoints priority rulesyntax observability tls.certresolver tls.options"),
     (
         "services",
@@ -30,7 +31,8 @@ const FREE_SETTINGS: [(&str, &str); 3] = [
          basicauth.headerfield basicauth.removeheader ratelimit.average ratelimit.burst ratelimit.period ratelimit.sourcecriterion \
          forwardauth.trustforwardheader forwardauth.authrequestheaders forwardauth.authresponseheaders \
          forwardauth.authresponseheadersregex forwardauth.addauthcookiestoresponse forwardauth.preserverequestmethod \
-         forwardauth.preservelocationheader forwardauth.maxresponsebodysize",
+         forwardauth.preservelocationheader forwardauth.maxresponsebodysize forwardauth.authsigninurl errors.status \
+         errors.statusrewrites errors.query errors.errorrequestheaders",
     ),
 ];
 
@@ -88,9 +90,16 @@ impl RouteAdmission<'_> {
                 Some(hosts) => hosts.iter().filter_map(|host| self.check_host(host)).collect(),
                 None => vec![(format!("invalid label {label}: expected host names"), None)],
             },
+            ("middlewares", "errors.service") | ("services", "loadbalancer.serverstransport")
+                if is_label_granted(&self.policy.grants, label) =>
+            {
+                Vec::new()
+            }
             ("routers", "tls") => Vec::new(),
             ("routers", "service") if value == "noop@internal" => Vec::new(),
-            ("routers", "service") => self.check_references("services", value),
+            ("routers", "service") | ("middlewares", "errors.service") => self.check_references("services", value),
+            ("services", "loadbalancer.serverstransport") => self.check_references("serverstransports", value),
+            ("serverstransports", "rootcas") if parse_roots(value).is_ok() => Vec::new(),
             ("routers", "middlewares") | ("middlewares", "chain.middlewares") => self.check_references("middlewares", value),
             ("services", "loadbalancer.healthcheck.path") if value.starts_with('/') && !value.starts_with("//") => Vec::new(),
             ("services", "loadbalancer.server.port") if value.parse::<u16>().is_err() => require_label("is not a port"),
@@ -125,7 +134,7 @@ impl RouteAdmission<'_> {
                 None => !self.shares_names || self.has_stack_prefix(&name),
             };
             let (reason, grant) = self.require_label(&object, format!("{object} is not one of the stack")).filter(|_| !is_own)?;
-            if section == "services" {
+            if section != "middlewares" {
                 return Some((reason, grant));
             }
             (!self.policy.grants.has(GrantKind::Middleware, &name)).then(|| (reason, Some(Grant::new(GrantKind::Middleware, name))))

@@ -122,6 +122,10 @@ impl<'a, 'r> Fields<'a, 'r> {
         self.defect.get_or_insert_with(|| format!("the label {} is not supported{advice}", field.label));
     }
 
+    pub(super) fn close_because(&mut self, reason: String) {
+        self.defect.get_or_insert(reason);
+    }
+
     pub(super) fn reject(&mut self, field: Field<'_>, reason: impl Display) {
         self.fail(format!("invalid label {}: {reason}", field.label));
     }
@@ -174,6 +178,10 @@ pub(super) fn parse_number<T: FromStr>(value: &str) -> Result<T, &'static str> {
 
 pub(super) fn parse_port(value: &str) -> Result<u16, &'static str> {
     value.parse().map(NonZeroU16::get).map_err(|_| "expected a port from 1 to 65535")
+}
+
+pub(super) fn parse_status(value: &str) -> Result<u16, &'static str> {
+    value.parse().ok().filter(|status| (200..600).contains(status)).ok_or("expected a status code")
 }
 
 /// Returns the name in lower case.

@@ -1,6 +1,6 @@
 //! Reads the middlewares that decide which clients may use a route.
 
-use super::fields::{Fields, parse_header_name, parse_header_value};
+use super::fields::{Fields, parse_header_name, parse_header_value, parse_status};
 use crate::{
     middleware::{BasicAuth, ForwardAuth, Middleware, PasswordHash},
     pattern::Pattern,
@@ -50,7 +50,7 @@ fn parse_hash(hash: &str) -> Option<PasswordHash> {
 
 pub(super) fn read_forward_auth(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.close_on(&["forwardbody", "tls.ca", "tls.cert", "tls.key"], "");
-    fields.ignore(&["tls.insecureskipverify", "tls.caoptional", "headerfield", "maxbodysize", "authsigninurl"], "");
+    fields.ignore(&["tls.insecureskipverify", "tls.caoptional", "headerfield", "maxbodysize"], "");
     // The cluster's settings name the trusted proxies, and the response of the server is streamed.
     fields.flag("trustforwardheader");
     fields.take("maxresponsebodysize");
@@ -65,6 +65,7 @@ pub(super) fn read_forward_auth(fields: &mut Fields<'_, '_>) -> Vec<Middleware> 
         response_cookies: fields.list("addauthcookiestoresponse", parse_header_value),
         preserves_method: fields.flag("preserverequestmethod"),
         preserves_location: fields.flag("preservelocationheader"),
+        sign_in_url: fields.optional("authsigninurl", parse_header_value).filter(|url| !url.is_empty()),
     })]
 }
 
@@ -82,7 +83,6 @@ pub fn parse_address(value: &str) -> Result<String, &'static str> {
 
 pub(super) fn read_ip_allow_list(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.close_on(&["ipstrategy"], TRUSTED_IPS_ADVICE);
-    let parse_status = |value: &str| value.parse().ok().filter(|status| (200..600).contains(status)).ok_or("expected a status code");
     vec![Middleware::IpAllowList {
         ranges: fields
             .required_list("sourcerange", |range| parse_ip_range(range).ok_or_else(|| format!("{range:?} is not an IP address or range"))),

@@ -1,7 +1,9 @@
 //! Reads the labels `traefik.http.services.NAME.*`. This crate calls Traefik's service a load balancer.
 
 use super::fields::{Fields, parse_bool, parse_number, parse_port, parse_switch};
-use crate::route::{StickyCookie, UpstreamProtocol};
+use super::transport::Transports;
+use crate::route::{StickyCookie, TaskTls, UpstreamProtocol};
+use std::sync::Arc;
 
 pub(crate) struct LoadBalancer {
     pub(crate) port: u16,
@@ -12,24 +14,22 @@ pub(crate) struct LoadBalancer {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct PoolOptions {
     pub(crate) protocol: UpstreamProtocol,
+    pub(crate) task_tls: Option<Arc<TaskTls>>,
     pub(crate) passes_host: bool,
     pub(crate) sticky_cookie: Option<StickyCookie>,
 }
 
 impl Default for PoolOptions {
     fn default() -> Self {
-        Self { protocol: UpstreamProtocol::Http, passes_host: true, sticky_cookie: None }
+        Self { protocol: UpstreamProtocol::Http, task_tls: None, passes_host: true, sticky_cookie: None }
     }
 }
 
 /// The error is the reason why the routes to the load balancer are closed.
-pub(super) fn read_load_balancer(name: &str, mut fields: Fields<'_, '_>) -> Result<LoadBalancer, String> {
+pub(super) fn read_load_balancer(name: &str, transports: &Transports, mut fields: Fields<'_, '_>) -> Result<LoadBalancer, String> {
     fields.close_on(&["weighted", "mirroring", "failover", "highestrandomweight", "middlewares", "loadbalancer.server.url"], "");
     fields.ignore(&["loadbalancer.healthcheck", "loadbalancer.passivehealthcheck"], "; the proxy follows the health check of the service");
-    fields.ignore(
-        &["loadbalancer.serverstransport", "loadbalancer.strategy", "loadbalancer.server.weight", "loadbalancer.server.preservepath"],
-        "",
-    );
+    fields.ignore(&["loadbalancer.strategy", "loadbalancer.server.weight", "loadbalancer.server.preservepath"], "");
     // The proxy sends each part of a response at once.
     fields.take("loadbalancer.responseforwarding.flushinterval");
     let mut options = PoolOptions {
@@ -37,15 +37,30 @@ pub(super) fn read_load_balancer(name: &str, mut fields: Fields<'_, '_>) -> Resu
         sticky_cookie: read_sticky_cookie(name, &mut fields),
         ..PoolOptions::default()
     };
-    if let Some(field) = fields.take("loadbalancer.server.scheme") {
+    let scheme = fields.take("loadbalancer.server.scheme");
+    if scheme.is_some_and(|field| field.value.eq_ignore_ascii_case("https")) {
+        options.task_tls = read_task_tls(name, transports, &mut fields);
+    } else if let Some(field) = scheme {
         match parse_protocol(field.value) {
             Ok(protocol) => options.protocol = protocol,
-            Err(_) if field.value.eq_ignore_ascii_case("https") => fields.close(field, " with https; use http on an encrypted network"),
-            Err(reason) => fields.reject(field, reason),
+            Err(_) => fields.reject(field, "expected http, https or h2c"),
         }
     }
+    fields.ignore(&["loadbalancer.serverstransport"], "; it applies only to the scheme https");
     let port = fields.required("loadbalancer.server.port", parse_port).unwrap_or_default();
     fields.finish().map_or(Ok(LoadBalancer { port, options }), Err)
+}
+
+fn read_task_tls(name: &str, transports: &Transports, fields: &mut Fields<'_, '_>) -> Option<Arc<TaskTls>> {
+    let reference = fields.take("loadbalancer.serverstransport").map(|field| field.value);
+    let tls = transports.resolve(reference).map_err(|reason| fields.close_because(reason)).ok()?;
+    if *tls == TaskTls::default() {
+        fields.report.warn(format!(
+            "the tasks of traefik.http.services.{name} need certificates for their addresses that the nodes trust; otherwise add \
+             the labels traefik.http.serverstransports.default.servername and .rootcas, or .insecureskipverify=true"
+        ));
+    }
+    Some(tls)
 }
 
 pub(super) fn parse_protocol(value: &str) -> Result<UpstreamProtocol, &'static str> {

@@ -1,6 +1,7 @@
 //! Reads the labels `traefik.http.middlewares.NAME.TYPE.*`.
 
 use super::{
+    error_pages::read_error_pages,
     fields::{Field, Fields, parse_header_name, parse_header_value, parse_number, parse_port, parse_switch},
     guards::{TRUSTED_IPS_ADVICE, read_basic_auth, read_forward_auth, read_ip_allow_list},
     headers::read_headers,
@@ -23,6 +24,8 @@ const READERS: &[(&str, Reader)] = &[
     ("ipwhitelist", |fields, _| read_ip_allow_list(fields)),
     ("ratelimit", |fields, _| read_rate_limit(fields)),
     ("compress", |fields, _| read_compress(fields)),
+    ("errors", |fields, _| read_error_pages(fields)),
+    ("buffering", |fields, _| read_buffering(fields)),
     ("headers", |fields, proxy| read_ssl_redirect(fields, proxy).into_iter().chain(read_headers(fields)).collect()),
     ("redirectscheme", read_redirect_scheme),
     ("redirectregex", |fields, _| {
@@ -47,7 +50,9 @@ const READERS: &[(&str, Reader)] = &[
 ];
 
 /// Unsupported types that a route can work without.
-const SKIPPED_TYPES: &[&str] = &["retry", "buffering", "circuitbreaker", "errors", "inflightreq", "contenttype", "grpcweb"];
+const SKIPPED_TYPES: &[&str] = &["retry", "circuitbreaker", "inflightreq", "contenttype", "grpcweb"];
+/// Release 0.1 skips these types, so a mistake in them must not close a stored route.
+const OPTIONAL_TYPES: &[&str] = &["errors", "buffering"];
 /// Unsupported types that may guard a route.
 const CLOSING_TYPES: &[&str] = &["digestauth", "plugin", "passtlsclientcert", "encodedcharacters"];
 
@@ -78,6 +83,19 @@ pub(super) fn read_middleware<'a>(name: &str, labels: &[Field<'a>], proxy: &Prox
         report.warn(format!("the type {kind} of the middleware {name} is not supported and has no effect"));
         return MiddlewareDefinition::Steps(Vec::new());
     }
+    if !OPTIONAL_TYPES.contains(&kind) {
+        return read_options(kind, labels, proxy, report);
+    }
+    match report.demote_errors(|report| read_options(kind, labels, proxy, report)) {
+        MiddlewareDefinition::Unusable(_) => {
+            report.warn(format!("the middleware {name} has no effect, because its labels are invalid"));
+            MiddlewareDefinition::Steps(Vec::new())
+        }
+        definition => definition,
+    }
+}
+
+fn read_options<'a>(kind: &str, labels: &[Field<'a>], proxy: &ProxySpec, report: &mut Report) -> MiddlewareDefinition<'a> {
     let mut fields = Fields::new(labels.iter().map(|field| field.descend().1).collect(), report);
     let definition = match READERS.iter().find(|(known, _)| *known == kind) {
         Some((_, read)) => MiddlewareDefinition::Steps(read(&mut fields, proxy)),
@@ -147,6 +165,15 @@ fn read_rate_limit(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
 fn parse_period(value: &str) -> Result<Duration, &'static str> {
     let period = value.parse().ok().map(Duration::from_secs).or_else(|| value.parse::<jiff::SignedDuration>().ok()?.try_into().ok());
     period.filter(|period| !period.is_zero()).ok_or("expected a duration such as 10s or 1m")
+}
+
+fn read_buffering(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
+    fields.ignore(&["maxresponsebodybytes", "retryexpression"], "; the proxy streams all bodies");
+    // The proxy keeps no body in memory.
+    fields.take("memrequestbodybytes");
+    fields.take("memresponsebodybytes");
+    let bytes_max = fields.optional("maxrequestbodybytes", parse_number::<u64>).filter(|bytes| *bytes > 0);
+    Vec::from_iter(bytes_max.map(|bytes_max| Middleware::BodyLimit { bytes_max }))
 }
 
 fn read_compress(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {

@@ -4,11 +4,13 @@ mod fields;
 mod report;
 
 mod entry_points;
+mod error_pages;
 mod guards;
 mod headers;
 mod load_balancer;
 mod middlewares;
 mod router;
+mod transport;
 
 mod swarm_route;
 mod traefik;

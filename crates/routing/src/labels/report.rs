@@ -37,6 +37,14 @@ impl Report {
         result
     }
 
+    /// Turns the errors of `read` into warnings. Release 0.1 has stored such labels unchecked, and an error would close their routes.
+    pub(crate) fn demote_errors<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        let mut own = Self::default();
+        let result = read(&mut own);
+        own.errors.into_iter().chain(own.warnings).for_each(|message| self.warn(message.text));
+        result
+    }
+
     pub(crate) fn error(&mut self, message: String) {
         add_message(&mut self.errors, message, self.router.clone());
     }

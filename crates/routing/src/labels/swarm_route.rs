@@ -74,6 +74,7 @@ fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, r
         || StickyCookie { name: default_cookie_name(service_name), attributes: "; Path=/; HttpOnly; Secure; SameSite=Lax".to_owned() };
     let options = PoolOptions {
         protocol: fields.optional("protocol", parse_protocol).unwrap_or(UpstreamProtocol::Http),
+        task_tls: None,
         passes_host: true,
         sticky_cookie: fields.flag("sticky").then(cookie),
     };

@@ -6,7 +6,9 @@ use super::{
     middlewares::{MiddlewareDefinition, read_middleware},
     report::Report,
     router::{Router, Target, read_router},
+    transport::Transports,
 };
+use crate::middleware::Middleware;
 use crate::spelling::{similar_word, suggestion};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{Labels, ProxySpec, ServiceId};
@@ -26,6 +28,14 @@ pub(crate) struct Definitions<'a> {
 }
 
 impl Definitions<'_> {
+    /// Returns the references to load balancers in the `errors` middlewares.
+    pub(crate) fn error_page_services(&self) -> impl Iterator<Item = &str> {
+        self.middlewares.values().filter_map(|definition| {
+            let MiddlewareDefinition::Steps(steps) = definition else { return None };
+            if let [Middleware::ErrorPages(pages)] = steps.as_slice() { Some(pages.service.as_str()) } else { None }
+        })
+    }
+
     /// Counts the ports of the service's own tasks.
     pub(crate) fn count_ports(&self) -> usize {
         let direct = self.routers.iter().filter_map(|router| if let Target::Port(port, _) = router.target { Some(port) } else { None });
@@ -55,8 +65,9 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
         report.warn(format!("these labels have no effect, because {reason}: {}", names.join(", ")));
     }
     definitions.routers = read_routers(groups.routers, proxy, report);
+    let transports = Transports::read(groups.transports, report);
     for (name, fields) in groups.load_balancers {
-        let load_balancer = read_load_balancer(&name, Fields::new(fields, report));
+        let load_balancer = read_load_balancer(&name, &transports, Fields::new(fields, report));
         definitions.load_balancers.insert(name, load_balancer);
     }
     for (name, fields) in groups.middlewares {
@@ -130,6 +141,7 @@ struct LabelGroups<'a> {
     routers: BTreeMap<String, Vec<Field<'a>>>,
     load_balancers: BTreeMap<String, Vec<Field<'a>>>,
     middlewares: BTreeMap<String, Vec<Field<'a>>>,
+    transports: BTreeMap<String, Vec<Field<'a>>>,
     /// The names of labels by the reason why they have no effect.
     ineffective: BTreeMap<&'static str, Vec<&'a str>>,
 }
@@ -171,7 +183,7 @@ impl<'a> LabelGroups<'a> {
             "routers" => &mut self.routers,
             "services" => &mut self.load_balancers,
             "middlewares" => &mut self.middlewares,
-            "serverstransports" => return self.ineffective.entry("the proxy has no transport settings").or_default().push(label),
+            "serverstransports" => return self.transports.entry(name.to_ascii_lowercase()).or_default().push(field),
             _ => return report.error(format!("unknown label {label}{}", suggestion(section, ["routers", "services", "middlewares"]))),
         };
         let name = name.strip_suffix("@file").filter(|_| section.eq_ignore_ascii_case("middlewares")).unwrap_or(name);

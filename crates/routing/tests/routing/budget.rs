@@ -140,7 +140,8 @@ fn a_service_that_is_too_large_to_read_leaves_no_task_unguarded() {
 }
 
 /// Each option of a middleware, with the end of each item in its list.
-const OPTIONS: [(&str, &str); 8] = [
+const OPTIONS: [(&str, &str); 9] = [
+    ("errors.status=500; m.m.errors.service=p0; m.m.errors.errorrequestheaders", ""),
     ("headers.customrequestheaders.x", ""),
     ("headers.accesscontrolalloworiginlist", ""),
     ("headers.accesscontrolalloworiginlistregex", "(b){9}"),

@@ -56,7 +56,8 @@ fn a_guard_that_cannot_be_applied_is_a_warning_and_closes_the_route() {
         ("m.auth.chain.middlewares=auth,auth", "a chain that contains itself"),
         ("r.app.tls.options=mtls@file", "client certificates"),
         ("r.app.service=api@internal", "api@internal is not supported"),
-        ("s.app.server.scheme=https", "not supported with https"),
+        ("s.app.server.scheme=https; s.app.serverstransport=own", "the serverstransport own"),
+        ("s.app.server.scheme=https; traefik.http.serverstransports.default.rootcas=/ca.pem", "the proxy reads no file"),
     ] {
         check(&format!("r.app.middlewares=auth; {labels}"), "warning", text, "503");
     }
@@ -66,6 +67,10 @@ fn a_guard_that_cannot_be_applied_is_a_warning_and_closes_the_route() {
 fn a_harmless_unsupported_label_is_named_in_a_warning() {
     for (labels, text) in [
         ("r.app.middlewares=x; m.x.retry.attempts=3", "the type retry of the middleware x"),
+        ("r.app.middlewares=x; m.x.errors.status=500; m.x.errors.service=pages", "no service defines traefik.http.services.pages"),
+        ("r.app.middlewares=x; m.x.errors.status=5xx; m.x.errors.service=app", "expected a status code"),
+        ("r.app.middlewares=x; m.x.buffering.maxrequestbodybytes=1M", "the middleware x has no effect"),
+        ("s.app.server.scheme=https", "insecureskipverify"),
         ("s.app.healthcheck.path=/", "healthcheck.path"),
         ("traefik.port=80; traefik.frontend.rule=Host:a", "Traefik 1: traefik.frontend.rule, traefik.port"),
         ("traefik.tcp.routers.db.rule=HostSNI(`*`)", "only HTTP"),

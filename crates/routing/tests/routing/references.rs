@@ -1,6 +1,7 @@
 //! Conflicts and references between services.
 
 use crate::cluster::{Cluster, id, routed, service};
+use swarm_routing::{Middleware, Route};
 use swarm_types::STACK_LABEL;
 
 #[test]
@@ -72,4 +73,23 @@ fn forwardauth_takes_an_alias_only_from_its_own_stack_or_network() {
     assert_eq!(resolve("sso.example.com", &[]), Some(None));
     assert_eq!(resolve("auth", &[("blog", "n")]), None);
     assert_eq!(resolve("auth", &[("blog", "network-of-app"), ("wiki", "network-of-app")]), None);
+}
+
+#[test]
+fn a_node_of_the_last_release_keeps_the_guards_and_closes_a_route_with_tls_to_tasks() {
+    #[derive(serde::Deserialize)]
+    struct ReleasedRoute {
+        middlewares: Vec<Middleware>,
+        closed: Option<String>,
+    }
+    let labels = "r.a.middlewares=e,g,b; m.e.errors.status=403; m.e.errors.service=a; m.g.ipallowlist.sourcerange=::1; \
+                  m.b.buffering.maxrequestbodybytes=1";
+    for scheme in ["http", "https"] {
+        let route = Cluster::new(&[routed("a", "Host(`a.test`)", &format!("{labels}; s.a.server.scheme={scheme}"))]).set.routes.remove(0);
+        assert_eq!((route.middlewares.len(), &route.closed), (3, &None));
+        let encoded = rmp_serde::to_vec_named(&route).unwrap();
+        assert_eq!(rmp_serde::from_slice::<Route>(&encoded).unwrap(), route);
+        let released: ReleasedRoute = rmp_serde::from_slice(&encoded).unwrap();
+        assert_eq!((&released.middlewares[..], released.closed.is_some()), (&route.middlewares[1..2], scheme == "https"));
+    }
 }

@@ -1,0 +1,55 @@
+//! Reads the labels `traefik.http.serverstransports.NAME.*`, which say how the proxy verifies tasks with the scheme `https`.
+
+use super::{
+    fields::{Field, Fields},
+    report::Report,
+};
+use crate::{grants::defined_name, normalize::parse_host, route::TaskTls};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// Applies to the load balancers that name no transport.
+const DEFAULT_NAME: &str = "default";
+/// Each handshake reads the roots.
+const ROOTS_BYTES_MAX: usize = 16 << 10;
+
+/// The error is the reason why the routes with this transport are closed.
+type Transport = Result<Arc<TaskTls>, String>;
+
+/// The transports that the load balancers of one service can name.
+pub(super) struct Transports(BTreeMap<String, Transport>);
+
+impl Transports {
+    pub(super) fn read(groups: BTreeMap<String, Vec<Field<'_>>>, report: &mut Report) -> Self {
+        Self(groups.into_iter().map(|(name, fields)| (name, read_transport(fields, report))).collect())
+    }
+
+    pub(super) fn resolve(&self, reference: Option<&str>) -> Transport {
+        let Some(reference) = reference.filter(|reference| !["", "default@internal"].contains(reference)) else {
+            return self.0.get(DEFAULT_NAME).cloned().unwrap_or_else(|| Ok(Arc::default()));
+        };
+        let transport = defined_name(reference).and_then(|name| self.0.get(&name).cloned());
+        transport.unwrap_or_else(|| Err(format!("the service does not define the serverstransport {reference}")))
+    }
+}
+
+fn read_transport(fields: Vec<Field<'_>>, report: &mut Report) -> Transport {
+    report.demote_errors(|report| {
+        let mut fields = Fields::new(fields, report);
+        fields.close_on(&["certificates", "peercerturi", "spiffe", "ciphersuites", "minversion", "maxversion"], "");
+        fields.ignore(&["forwardingtimeouts", "maxidleconnsperhost"], "");
+        // Only gRPC uses HTTP/2.
+        fields.flag("disablehttp2");
+        let parse_name = |name| parse_host(name).filter(|host| !host.starts_with('*')).ok_or("expected a host name");
+        let tls = TaskTls {
+            server_name: fields.optional("servername", parse_name),
+            roots: fields.optional("rootcas", parse_roots),
+            skips_verification: fields.flag("insecureskipverify"),
+        };
+        fields.finish().map_or(Ok(Arc::new(tls)), Err)
+    })
+}
+
+pub(super) fn parse_roots(value: &str) -> Result<String, &'static str> {
+    let is_valid = value.len() <= ROOTS_BYTES_MAX && value.split(',').all(|item| item.trim().starts_with("-----BEGIN CERTIFICATE-----"));
+    is_valid.then(|| value.replace(',', "\n")).ok_or("expected up to 16 KiB of certificates in PEM; the proxy reads no file")
+}
