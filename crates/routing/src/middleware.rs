@@ -120,6 +120,9 @@ pub struct Headers {
     pub response: Vec<(String, String)>,
     /// Only for requests by HTTPS.
     pub https_response: Vec<(String, String)>,
+    /// A request with one of these headers also counts as one by HTTPS.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub https_markers: Vec<(String, String)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -46,7 +46,7 @@ enum Step {
     ForwardAuth(Arc<AuthServer>),
     IpAllowList { ranges: Vec<IpNet>, reject_status: StatusCode },
     RateLimit(RateLimiter),
-    Headers { request: HeaderEdits, response: HeaderEdits, https_response: HeaderEdits },
+    Headers { request: HeaderEdits, response: HeaderEdits, https_response: HeaderEdits, https_markers: Vec<(String, String)> },
     Cors(Arc<CorsPolicy>),
     RedirectScheme(RedirectScheme),
     RedirectRegex { pattern: Pattern, replacement: Arc<str>, is_permanent: bool },
@@ -61,6 +61,7 @@ struct RequestState<'a> {
     body: Body,
     /// The scheme that the client used. A middleware may change `X-Forwarded-Proto` afterwards.
     is_https: bool,
+    has_replaced_path: bool,
     edits: Vec<ResponseEdit<'a>>,
 }
 
@@ -97,7 +98,7 @@ impl Chain {
         F: Future<Output = Response<Body>> + Send,
     {
         let (mut head, body) = request.into_parts();
-        let mut state = RequestState { body, is_https: is_https(&head), edits: Vec::new() };
+        let mut state = RequestState { body, is_https: is_https(&head), has_replaced_path: false, edits: Vec::new() };
         let own_response = 'response: {
             for (step, settings_bytes) in &self.steps {
                 let head_bytes = measure_head(&head);
@@ -111,7 +112,7 @@ impl Chain {
             }
             None
         };
-        let RequestState { body, is_https, mut edits } = state;
+        let RequestState { body, is_https, mut edits, .. } = state;
         // As in Traefik, the service of the error pages sees the request after all middlewares.
         let kept_head = edits.iter().any(|edit| matches!(edit, ResponseEdit::ErrorPages(_))).then(|| Box::new(head.clone()));
         let mut response = match own_response {
@@ -151,6 +152,7 @@ impl Step {
                 request: HeaderEdits::new(&headers.request)?,
                 response: HeaderEdits::new(&headers.response)?,
                 https_response: HeaderEdits::new(&headers.https_response)?,
+                https_markers: headers.https_markers,
             },
             Middleware::Cors(settings) => Self::Cors(Arc::new(CorsPolicy::new(settings)?)),
             Middleware::RedirectScheme(settings) => Self::RedirectScheme(settings),
@@ -184,10 +186,11 @@ impl Step {
                 }
             }
             Self::RateLimit(limiter) => limiter.admit(head, client.origin, work.stack.rate_limiter_count.load(Relaxed)).await?,
-            Self::Headers { request, response, https_response } => {
+            Self::Headers { request, response, https_response, https_markers } => {
                 request.apply(&mut head.headers);
                 edits.push(ResponseEdit::Headers(response));
-                edits.extend(is_https(head).then_some(ResponseEdit::Headers(https_response)));
+                let is_marked = https_markers.iter().any(|(name, value)| head.headers.get(name).is_some_and(|own| own == value));
+                edits.extend((state.is_https || is_marked).then_some(ResponseEdit::Headers(https_response)));
             }
             Self::Cors(policy) => {
                 let shared = Arc::clone(policy);
@@ -199,12 +202,14 @@ impl Step {
                 let pattern = pattern.clone();
                 let replacement = Arc::clone(replacement);
                 let is_permanent = *is_permanent;
-                work.run(head, move |head, meter| redirect_by_pattern(&pattern, &replacement, is_permanent, head, meter)).await??;
+                let is_https = state.is_https;
+                work.run(head, move |head, meter| redirect_by_pattern(&pattern, &replacement, is_permanent, is_https, head, meter))
+                    .await??;
             }
             Self::RewritePath(rewrite) => {
                 let rewrite = Arc::clone(rewrite);
                 if let Some(target) = work.run(head, move |head, meter| rewrite_path(&rewrite, &head.uri, meter)).await?? {
-                    target.apply(head);
+                    target.apply(head, &mut state.has_replaced_path);
                 }
             }
             Self::Compress(settings) => edits.push(ResponseEdit::Compress { settings, accepts_gzip: accepts_gzip(head) }),

@@ -34,11 +34,11 @@ pub(super) fn redirect_by_pattern(
     pattern: &Pattern,
     replacement: &str,
     is_permanent: bool,
+    is_https: bool,
     head: &Parts,
     meter: &WorkMeter,
 ) -> ControlFlow<Response<Body>> {
-    let (host, port) = split_authority(head);
-    let url = format_url(is_https(head), host, port, head);
+    let url = format_request_url(is_https, head);
     let target = pattern.replace(&url, replacement, meter).filter(|target| *target != url);
     target.map_or(Continue(()), |target| Break(redirect(head, &target, is_permanent)))
 }

@@ -18,10 +18,11 @@ pub(super) struct RewrittenTarget {
 }
 
 impl RewrittenTarget {
-    pub(super) fn apply(self, head: &mut Parts) {
+    pub(super) fn apply(self, head: &mut Parts, has_replaced_path: &mut bool) {
         head.uri = self.uri;
         if let Some((name, value)) = self.record {
-            if name == REPLACED_PATH {
+            // The first value is the original path, even if a load balancer passes on a value of its client.
+            if name == REPLACED_PATH && !std::mem::replace(has_replaced_path, true) {
                 head.headers.remove(name);
             }
             head.headers.append(name, value);

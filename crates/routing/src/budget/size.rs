@@ -98,7 +98,9 @@ impl Footprint {
                 RateSource::Header(name) => Self::of_bytes(RATE_LIMIT_BYTES + name.len()),
                 RateSource::Client | RateSource::Host => Self::of_bytes(RATE_LIMIT_BYTES),
             },
-            Middleware::Headers(headers) => Self::of_headers(&[&headers.request, &headers.response, &headers.https_response]),
+            Middleware::Headers(headers) => {
+                Self::of_headers(&[&headers.request, &headers.response, &headers.https_response, &headers.https_markers])
+            }
             Middleware::Cors(cors) => {
                 Self::of_texts(&cors.origins)
                     + Self::of_patterns(&cors.origin_patterns)

@@ -29,11 +29,12 @@ const CONNECTION_HEADERS: &[&str] = &["content-length", "transfer-encoding", "co
 
 pub(super) fn read_headers(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     fields.close_on(&["allowedhosts"], "; name the hosts in the rule");
-    fields.ignore(&["hostsproxyheaders", "sslproxyheaders", "sslhost", "sslforcehost", "publickey", "isdevelopment"], "");
+    fields.ignore(&["hostsproxyheaders", "sslhost", "sslforcehost", "publickey", "isdevelopment"], "");
     let mut headers = Headers {
         request: read_custom_headers(fields, "customrequestheaders"),
-        response: read_custom_headers(fields, "customresponseheaders"),
+        response: Vec::new(),
         https_response: Vec::new(),
+        https_markers: read_https_markers(fields),
     };
     for &(option, name, value) in FLAG_OPTIONS {
         headers.response.extend(fields.flag(option).then(|| (name.to_owned(), value.to_owned())));
@@ -43,9 +44,11 @@ pub(super) fn read_headers(fields: &mut Fields<'_, '_>) -> Vec<Middleware> {
     }
     let subdomains = if fields.flag("stsincludesubdomains") { "; includeSubDomains" } else { "" };
     let preload = if fields.flag("stspreload") { "; preload" } else { "" };
-    let seconds = fields.optional("stsseconds", parse_number::<u64>);
+    let seconds = fields.optional("stsseconds", parse_number::<u64>).filter(|seconds| *seconds > 0);
     let hsts = seconds.and_then(|seconds| header("strict-transport-security", format!("max-age={seconds}{subdomains}{preload}")));
     if fields.flag("forcestsheader") { &mut headers.response } else { &mut headers.https_response }.extend(hsts);
+    // A later header replaces an earlier one.
+    headers.response.extend(read_custom_headers(fields, "customresponseheaders"));
     read_cors(fields).map(Middleware::Cors).into_iter().chain([Middleware::Headers(headers)]).collect()
 }
 
@@ -68,6 +71,17 @@ fn read_custom_headers(fields: &mut Fields<'_, '_>, section: &'static str) -> Ve
     headers
 }
 
+fn read_https_markers(fields: &mut Fields<'_, '_>) -> Vec<(String, String)> {
+    let mut markers = Vec::new();
+    for field in fields.take_section("sslproxyheaders") {
+        match parse_header_name(field.descend().1.key) {
+            Ok(name) => markers.push((name, field.value.to_owned())),
+            Err(reason) => fields.report.warn(format!("the label {} has no effect: {reason}", field.label)),
+        }
+    }
+    markers
+}
+
 fn read_cors(fields: &mut Fields<'_, '_>) -> Option<Cors> {
     let mut list_header = |option, name| header(name, fields.list(option, parse_header_value).join(","));
     let methods = list_header("accesscontrolallowmethods", "access-control-allow-methods");
@@ -76,7 +90,8 @@ fn read_cors(fields: &mut Fields<'_, '_>) -> Option<Cors> {
     let credentials =
         header("access-control-allow-credentials", "true".to_owned()).filter(|_| fields.flag("accesscontrolallowcredentials"));
     let age = fields.optional("accesscontrolmaxage", parse_number::<i64>).and_then(|age| header("access-control-max-age", age.to_string()));
-    let cors = Cors {
+    let default_age = header("access-control-max-age", "0".to_owned()).filter(|_| age.is_none());
+    let mut cors = Cors {
         origins: ["accesscontrolalloworiginlist", "accesscontrolalloworigin"]
             .map(|option| fields.list(option, parse_header_value))
             .concat(),
@@ -86,5 +101,6 @@ fn read_cors(fields: &mut Fields<'_, '_>) -> Option<Cors> {
         adds_vary: fields.flag("addvaryheader"),
     };
     let is_empty = cors.origins.is_empty() && cors.origin_patterns.is_empty() && cors.preflight.is_empty() && cors.response.is_empty();
+    cors.preflight.extend(default_age);
     (!is_empty || cors.adds_vary).then_some(cors)
 }

@@ -144,7 +144,7 @@ fn read_redirect_scheme(fields: &mut Fields<'_, '_>, proxy: &ProxySpec) -> Vec<M
         |value: &str| ["http", "https"].into_iter().find(|scheme| scheme.eq_ignore_ascii_case(value)).ok_or("expected http or https");
     let to_https = fields.required("scheme", parse_scheme) == Some("https");
     let is_permanent = fields.flag("permanent");
-    vec![match fields.optional("port", parse_port) {
+    vec![match fields.optional("port", |port| (!port.is_empty()).then(|| parse_port(port)).transpose()).flatten() {
         None if to_https => redirect_to_https(proxy, is_permanent),
         port => Middleware::RedirectScheme(RedirectScheme { to_https, port: RedirectPort::Fixed(port.unwrap_or(80)), is_permanent }),
     }]
