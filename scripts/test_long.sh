@@ -5,7 +5,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds compose chaos data upgrades acme containerd wireguard packages guests"
+all_parts="test seeds compose traefik chaos data upgrades acme containerd wireguard packages guests"
 packed_programs=${SWARM_BIN_DIR:-}
 # The options of a partial run must not weaken this one.
 unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
@@ -24,6 +24,12 @@ run_compose() {
 		micromamba create -q -y -p "$prefix" -c conda-forge docker-compose=5.5.1 docker-cli=29.5.2 traefik=3.7 || return
 	SWARM_COMPOSE_TOOLS=$prefix/bin cargo test --locked -p swarm-compose --test differential -- --ignored --nocapture &&
 		sh scripts/fetch.sh newest-docker && run_checks "SWARM_COMPOSE_TOOLS=$prefix/bin" "compose application:"
+}
+
+run_traefik() {
+	prefix=$target/tools/traefik-3.7.1-oauth2-proxy-7.15.1
+	[ -x "$prefix/bin/traefik" ] || micromamba create -q -y -p "$prefix" -c conda-forge traefik=3.7.1 oauth2-proxy=7.15.1 || return
+	PATH=$prefix/bin:$PATH cargo test --locked -p swarm-proxy --test proxy -- --ignored --nocapture traefik::generated traefik::login
 }
 
 run_chaos() {

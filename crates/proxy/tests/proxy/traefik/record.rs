@@ -1,29 +1,40 @@
 //! Records the responses of a real Traefik. Its Swarm provider reads the labels from a stand-in for the Engine API.
 
-use super::table::{NETWORK, ProxyPorts, TABLE, send_request, serve, start_services};
+use super::table::{NETWORK, ProxyPorts, send_request, serve, start_services};
+use crate::support::{reserve_port, until};
 use http::{Response, Uri};
 use serde_json::{Value, json};
-use std::{
-    net::TcpListener,
-    time::{Duration, Instant},
-};
 use swarm_types::ServiceSpec;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
 #[tokio::test]
 #[ignore = "not a test: scripts/record_traefik.sh rewrites requests.txt with it"]
 async fn record_the_responses_of_traefik() {
-    let specs = start_services().await;
+    let path = "tests/proxy/traefik/requests.txt";
+    let table = std::fs::read_to_string(path).unwrap();
+    let (_traefik, ports) = start_traefik(start_services(&table).await).await;
+    let mut recorded = String::new();
+    for line in table.lines().filter(|line| !line.starts_with("  traefik:")) {
+        recorded.extend([line, "\n"]);
+        if let Some(arguments) = line.strip_prefix("curl ") {
+            recorded.extend(["  traefik: ", &send_request(arguments, ports).await, "\n"]);
+        }
+    }
+    std::fs::write(path, recorded).unwrap();
+}
+
+/// One of the services must serve `site.test`.
+pub(super) async fn start_traefik(specs: Vec<ServiceSpec>) -> (Child, ProxyPorts) {
     let api_port = serve(move |request| {
         let response = Response::builder().header("content-type", "application/json").header("api-version", "1.44");
         response.body(respond_as_engine(&specs, request.uri()).to_string()).unwrap()
     })
     .await;
-    let [http, https] = ["127.0.0.1:0"; 2].map(|address| TcpListener::bind(address).unwrap()).map(|free| free.local_addr().unwrap().port());
-    let _traefik = Command::new("traefik")
+    let [(_http_socket, http), (_https_socket, https)] = [(); 2].map(|()| reserve_port());
+    let traefik = Command::new("traefik")
         // The variable overrides the endpoint: findings/traefik-docker-host.sh.
         .env_remove("DOCKER_HOST")
-        .arg("--global.checknewversion=false")
+        .args(["--global.checknewversion=false", "--log.level=FATAL"])
         .arg(format!("--providers.swarm.endpoint=tcp://127.0.0.1:{api_port}"))
         .arg(format!("--entrypoints.web.address=127.0.0.1:{http}"))
         .arg(format!("--entrypoints.websecure.address=127.0.0.1:{https}"))
@@ -31,18 +42,8 @@ async fn record_the_responses_of_traefik() {
         .spawn()
         .unwrap();
     let ports = ProxyPorts { http, https };
-    let started = Instant::now();
-    while !send_request("http://site.test/", ports).await.starts_with("200") {
-        assert!(started.elapsed() < Duration::from_secs(30), "Traefik did not load the labels");
-    }
-    let mut recorded = String::new();
-    for line in TABLE.lines().filter(|line| !line.starts_with("  traefik:")) {
-        recorded.extend([line, "\n"]);
-        if let Some(arguments) = line.strip_prefix("curl ") {
-            recorded.extend(["  traefik: ", &send_request(arguments, ports).await, "\n"]);
-        }
-    }
-    std::fs::write("tests/proxy/traefik/requests.txt", recorded).unwrap();
+    until("the routes of Traefik", async || send_request("http://site.test/", ports).await.starts_with("200").then_some(())).await;
+    (traefik, ports)
 }
 
 fn respond_as_engine(specs: &[ServiceSpec], uri: &Uri) -> Value {

@@ -1,15 +1,15 @@
-//! Reads `requests.txt`, runs the tasks of its services, and sends its requests with curl.
+//! Reads a table in the form of `requests.txt`, runs the tasks of its services, and sends its requests with curl.
 
+use crate::support::TestProxy;
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use std::{convert::Infallible, future::ready};
+use swarm_protocol::proxy::Readiness;
 use swarm_types::{NetworkAttachmentConfig, ServiceSpec};
 use tokio::{net::TcpListener, process::Command};
 
-pub(crate) const TABLE: &str = include_str!("requests.txt");
 pub(crate) const NETWORK: &str = "front";
 
 /// These headers depend on the machine, the time, or the wording of a proxy's own pages.
@@ -22,11 +22,12 @@ pub(crate) struct ProxyPorts {
 }
 
 /// Starts one task on 127.0.0.1 for each service.
-pub(crate) async fn start_services() -> Vec<ServiceSpec> {
+pub(crate) async fn start_services(table: &str) -> Vec<ServiceSpec> {
     let mut specs = Vec::new();
-    for block in TABLE.split("\nservice ").skip(1) {
+    for block in table.split("\nservice ").skip(1) {
         let name = block.lines().next().unwrap();
-        let port = serve(move |request| respond_as_task(name, request)).await.to_string();
+        let task_name = name.to_owned();
+        let port = serve(move |request| respond_as_task(&task_name, request)).await.to_string();
         let labels = block.lines().filter(|line| line.starts_with("traefik.")).map(|line| line.split_once('=').unwrap());
         let labels = labels.map(|(name, value)| (name.to_owned(), value.replace("{port}", &port))).collect();
         let mut spec = ServiceSpec { name: name.to_owned(), labels, ..ServiceSpec::default() };
@@ -36,6 +37,17 @@ pub(crate) async fn start_services() -> Vec<ServiceSpec> {
     specs
 }
 
+pub(super) async fn start_proxy(specs: &[ServiceSpec]) -> (TestProxy, ProxyPorts) {
+    let mut proxy = TestProxy::start().await;
+    proxy.set_services(specs);
+    for service in 0..specs.len() {
+        proxy.set_task(service.try_into().unwrap(), 1, Readiness::InService);
+    }
+    assert_eq!(proxy.apply().await, [""; 0]);
+    let ports = ProxyPorts { http: proxy.http_port, https: proxy.https_port };
+    (proxy, ports)
+}
+
 /// Returns the port.
 pub(crate) async fn serve(respond: impl Fn(&Request<Incoming>) -> Response<String> + Clone + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -43,7 +55,10 @@ pub(crate) async fn serve(respond: impl Fn(&Request<Incoming>) -> Response<Strin
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let respond = respond.clone();
-            let service = service_fn(move |request| ready(Ok::<_, Infallible>(respond(&request).map(Full::<Bytes>::from))));
+            let service = service_fn(move |request: Request<Incoming>| {
+                let response = respond(&request).map(Full::<Bytes>::from);
+                async move { request.into_body().collect().await.map(|_| response) }
+            });
             tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
         }
     });
@@ -63,6 +78,10 @@ pub(crate) fn respond_as_task(name: &str, request: &Request<Incoming>) -> Respon
         }
         ("/verify", Some(_)) => response.status(302).header("location", "/login"),
         ("/verify", None) => response.status(401),
+        _ if path.ends_with("/missing") => response.status(404).header("x-out", "task"),
+        _ if path.ends_with("/framed") => {
+            response.header("x-frame-options", "TASK").header("access-control-allow-origin", "https://task.test")
+        }
         _ => response,
     };
     response.body(lines.join("\n")).unwrap()
