@@ -13,4 +13,5 @@ mod limits;
 mod peers;
 mod protocols;
 mod support;
+mod task_tls;
 mod traefik;

@@ -68,6 +68,25 @@ async fn objects_outside_of_the_stack_need_a_grant_and_stay_unnamed() {
 }
 
 #[tokio::test]
+async fn error_pages_come_from_another_stack_only_with_a_grant() {
+    let (world, deployer) = shop_with_proxy().await;
+    let pool = [("services.pool.loadbalancer.server.port", "81"), ("routers.web.service", "web")];
+    allowed(world.post("/services/create", &routed("bank_x", "Host(`bank.test`)", &pool)).await);
+    let labels = [
+        ("routers.web.middlewares", "pages"),
+        ("middlewares.pages.errors.status", "404"),
+        ("middlewares.pages.errors.service", "pool"),
+        ("services.web.loadbalancer.server.scheme", "https"),
+        ("serverstransports.default.insecureskipverify", "true"),
+    ];
+    allowed(deployer.create(&routed("shop_x", "Host(`shop.test`)", &labels)).await);
+    let list_ports = || Vec::from_iter(route_of(&world, "shop_x").unwrap().all_backends().map(|backend| backend.port));
+    assert_eq!(list_ports(), [80]);
+    grant(&world, "--label traefik.http.services.pool").await;
+    assert_eq!(list_ports(), [80, 81]);
+}
+
+#[tokio::test]
 async fn an_alias_does_not_become_the_guard_of_another_stack() {
     let (world, deployer) = shop_with_proxy().await;
     grant(&world, "--network bank_net").await;
