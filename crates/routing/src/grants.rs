@@ -34,7 +34,7 @@ pub fn defined_name(reference: &str) -> Option<String> {
 }
 
 /// Like [`defined_name`]. Labels may also stand in for Traefik's file.
-pub(crate) fn middleware_name(reference: &str) -> Option<String> {
+pub(crate) fn name_in_labels(reference: &str) -> Option<String> {
     defined_name(reference.strip_suffix("@file").unwrap_or(reference))
 }
 

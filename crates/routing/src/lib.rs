@@ -35,7 +35,7 @@ pub use budget::{BudgetOwner, Excess, STACK_BYTES_MAX, TABLE_BYTES_MAX, find_fai
 pub use compile::{HIDDEN_NAME, RouteSet, StackBoundaries, compile, compile_within};
 pub use grants::{defined_name, find_proxy_middleware, is_host_granted, is_label_granted};
 pub use labels::{
-    InvalidRouteLabel, Problem, RouteAdmission, check_proxy_middlewares, check_route_labels, defined_objects, find_entry_point,
+    InvalidRouteLabel, Problem, RouteAdmission, check_proxy_definitions, check_route_labels, defined_objects, find_entry_point,
     has_routing_labels, is_traefik_image, parse_address,
 };
 pub use meter::WorkMeter;

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     budget::size::Footprint,
-    grants::{advise_grant, defined_name, find_proxy_middleware, middleware_name, qualify_middleware},
+    grants::{advise_grant, defined_name, find_proxy_middleware, name_in_labels, qualify_middleware},
     labels::{MiddlewareDefinition, Report},
     middleware::{ErrorPages, Middleware},
     spelling::suggestion,
@@ -167,7 +167,7 @@ impl<'a> MiddlewareIndex<'a> {
 
     /// Returns the owner of a definition, and the name that it has there.
     fn find(&self, reference: &str, referrer: &'a LabeledService<'a>) -> Result<(&'a LabeledService<'a>, String), String> {
-        let name = middleware_name(reference)
+        let name = name_in_labels(reference)
             .ok_or_else(|| format!("the provider of the middleware {reference} is not supported; use @swarm or @file"))?;
         let is_of_file = defined_name(reference).is_none();
         let is_configured = |name: &str| self.settings.definitions.middlewares.contains_key(name);

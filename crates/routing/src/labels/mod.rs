@@ -28,7 +28,7 @@ pub(crate) use router::{Router, Target};
 pub use swarm_route::{InvalidRouteLabel, check_route_labels};
 pub(crate) use swarm_route::{RouteLabels, read_route_labels};
 pub(crate) use traefik::{Definitions, is_traefik_label, read_proxy_middlewares, read_traefik_labels};
-pub use traefik::{check_proxy_middlewares, is_traefik_image};
+pub use traefik::{check_proxy_definitions, is_traefik_image};
 
 use crate::pattern::{estimate_compiled_bytes, weigh_counts};
 

@@ -6,7 +6,7 @@ use super::{
     middlewares::{MiddlewareDefinition, read_middleware},
     report::Report,
     router::{Router, Target, read_router},
-    transport::Transports,
+    transport::{Transports, read_transport},
 };
 use crate::middleware::Middleware;
 use crate::spelling::{similar_word, suggestion};
@@ -65,7 +65,7 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
         report.warn(format!("these labels have no effect, because {reason}: {}", names.join(", ")));
     }
     definitions.routers = read_routers(groups.routers, proxy, report);
-    let transports = Transports::read(groups.transports, report);
+    let transports = Transports::read(groups.transports, proxy, report);
     for (name, fields) in groups.load_balancers {
         let load_balancer = read_load_balancer(&name, &transports, Fields::new(fields, report));
         definitions.load_balancers.insert(name, load_balancer);
@@ -84,15 +84,19 @@ pub(crate) fn read_proxy_middlewares<'a>(proxy: &'a ProxySpec, report: &mut Repo
         .collect()
 }
 
-/// Names the middlewares in the settings that close their routes, and the options without effect.
+/// Names the middlewares and transports in the settings that close their routes, and the options without effect.
 #[must_use]
-pub fn check_proxy_middlewares(proxy: &ProxySpec) -> Vec<String> {
+pub fn check_proxy_definitions(proxy: &ProxySpec) -> Vec<String> {
     let mut report = Report::default();
     let mut messages = Vec::new();
     for (name, definition) in read_proxy_middlewares(proxy, &mut report) {
         if let MiddlewareDefinition::Unusable(reason) = definition {
             messages.push(format!("the middleware {name} closes its routes: {reason}"));
         }
+    }
+    for (name, fields) in group_fields(proxy.transports.as_ref()) {
+        messages
+            .extend(read_transport(fields, &mut report).err().map(|reason| format!("the transport {name} closes its routes: {reason}")));
     }
     for problem in report.into_problems(ServiceId::from_random([0; 16])) {
         if !messages.iter().any(|message| message.ends_with(&problem.message)) {

@@ -1,11 +1,12 @@
 //! Reads the labels `traefik.http.serverstransports.NAME.*`, which say how the proxy verifies tasks with the scheme `https`.
 
 use super::{
-    fields::{Field, Fields},
+    fields::{Field, Fields, group_fields},
     report::Report,
 };
-use crate::{grants::defined_name, normalize::parse_host, route::TaskTls};
+use crate::{grants::name_in_labels, normalize::parse_host, route::TaskTls};
 use std::{collections::BTreeMap, sync::Arc};
+use swarm_types::ProxySpec;
 
 /// Applies to the load balancers that name no transport.
 const DEFAULT_NAME: &str = "default";
@@ -15,24 +16,28 @@ const ROOTS_BYTES_MAX: usize = 16 << 10;
 /// The error is the reason why the routes with this transport are closed.
 type Transport = Result<Arc<TaskTls>, String>;
 
-/// The transports that the load balancers of one service can name.
+/// The transports that the load balancers of one service can name. Only those of the proxy's settings have an `@` in their keys.
 pub(super) struct Transports(BTreeMap<String, Transport>);
 
 impl Transports {
-    pub(super) fn read(groups: BTreeMap<String, Vec<Field<'_>>>, report: &mut Report) -> Self {
-        Self(groups.into_iter().map(|(name, fields)| (name, read_transport(fields, report))).collect())
+    pub(super) fn read(groups: BTreeMap<String, Vec<Field<'_>>>, proxy: &ProxySpec, report: &mut Report) -> Self {
+        // The import has reported their problems.
+        let configured =
+            group_fields(proxy.transports.as_ref()).map(|(name, fields)| (name.to_owned(), read_transport(fields, &mut Report::default())));
+        Self(groups.into_iter().map(|(name, fields)| (name, read_transport(fields, report))).chain(configured).collect())
     }
 
     pub(super) fn resolve(&self, reference: Option<&str>) -> Transport {
-        let Some(reference) = reference.filter(|reference| !["", "default@internal"].contains(reference)) else {
-            return self.0.get(DEFAULT_NAME).cloned().unwrap_or_else(|| Ok(Arc::default()));
+        let Some(reference) = reference.filter(|reference| !["", ProxySpec::DEFAULT_TRANSPORT].contains(reference)) else {
+            return self.0.get(DEFAULT_NAME).or(self.0.get(ProxySpec::DEFAULT_TRANSPORT)).cloned().unwrap_or_else(|| Ok(Arc::default()));
         };
-        let transport = defined_name(reference).and_then(|name| self.0.get(&name).cloned());
-        transport.unwrap_or_else(|| Err(format!("the service does not define the serverstransport {reference}")))
+        let transport = self.0.get(&reference.to_ascii_lowercase()).or_else(|| self.0.get(&name_in_labels(reference)?)).cloned();
+        transport
+            .unwrap_or_else(|| Err(format!("neither the service nor `swarm route import` has defined the serverstransport {reference}")))
     }
 }
 
-fn read_transport(fields: Vec<Field<'_>>, report: &mut Report) -> Transport {
+pub(super) fn read_transport(fields: Vec<Field<'_>>, report: &mut Report) -> Transport {
     report.demote_errors(|report| {
         let mut fields = Fields::new(fields, report);
         fields.close_on(&["certificates", "peercerturi", "spiffe", "ciphersuites", "minversion", "maxversion"], "");

@@ -116,3 +116,13 @@ fn the_proxy_finds_an_auth_server_by_an_unambiguous_alias() {
     specs[2].task_template.networks[0].aliases.push("auth".into());
     assert_eq!(respond(&specs, &proxy), "503 503");
 }
+
+#[test]
+fn a_load_balancer_takes_a_transport_of_the_proxy() {
+    let transports = service("", "default@internal.insecureskipverify=true; named@file.servername=a.test").labels;
+    let proxy = ProxySpec { transports: Some(transports), ..ProxySpec::default() };
+    for (name, expected) in [("", Some(true)), ("named@file", Some(false)), ("gone@file", None)] {
+        let cluster = Cluster::with_settings(&[app(&format!("s.app.server.scheme=https; s.app.serverstransport={name}"))], &proxy);
+        assert_eq!(cluster.set.routes[0].task_tls.as_ref().map(|tls| tls.skips_verification), expected, "{name}");
+    }
+}

@@ -42,7 +42,7 @@ fn plan_import(context: &Context, request: &ApiRequest, view: &View, import: &Ro
     };
     let proxy = cluster.api.spec.proxy.clone().unwrap_or_default();
     let mut output =
-        RouteImportPlan { changes: add_zones(Arc::make_mut(cluster), import)?, warnings: swarm_routing::check_proxy_middlewares(&proxy) };
+        RouteImportPlan { changes: add_zones(Arc::make_mut(cluster), import)?, warnings: swarm_routing::check_proxy_definitions(&proxy) };
     let known = list_problems(view, &stored.proxy.clone().unwrap_or_default());
     // While the proxy is off, nothing else shows the problems.
     output.warnings.extend(list_problems(view, &proxy).into_iter().filter(|problem| !proxy.enabled || !known.contains(problem)));
