@@ -170,7 +170,9 @@ fn a_port_with_a_host_address_is_an_error_unless_it_is_published() {
         let error = run(command, "new");
         assert!(error.contains("port 127.0.0.1:80:81/tcp would be open to other hosts") && daemon.writes().is_empty(), "{error}");
     }
-    assert_eq!(run("deploy --detach", "db"), "ignoring IP-address (127.0.0.1:80:81/tcp) service will listen on '0.0.0.0'\n");
+    let expected = "ignoring IP-address (127.0.0.1:80:81/tcp) service will listen on '0.0.0.0'\n\
+        Reading the file as `docker stack` does. With --compose, these would differ: ports with an address\n";
+    assert_eq!(run("deploy --detach", "db"), expected);
     assert_eq!(daemon.writes().len(), 1);
 }
 

@@ -212,6 +212,7 @@ fn ignored_options_cause_warnings() {
             "Ignoring unsupported options: networks.ipv4_address\n",
             "Ignoring deprecated options:\n\ncontainer_name: Setting the container name is not supported.\n",
             "network n: network.external.name is deprecated. Please set network.name with external: true",
+            "Reading the file as `docker stack` does. With --compose, these would differ: container_name",
         ]
     );
     assert!(stack.spec.networks.is_empty());
@@ -278,7 +279,7 @@ fn errors_name_the_key_path() {
         ("services: {a: {image: x, networks: [n]}}", "service a: undefined network \"n\""),
         (
             "services: {a: {image: x, networks: [n]}}\nnetworks: {n: {driver: bridge}}",
-            "networks.n.driver \"bridge\" creates a single-host network: omit the driver to create an overlay network",
+            "networks.n.driver \"bridge\" creates a single-host network: omit the driver to create an overlay network, or pass --compose",
         ),
         ("services: {a: {image: x, volumes: ['v:/d']}}", "service a: undefined volume \"v\""),
         ("services: {a: {image: x, secrets: [k]}}", "service a: undefined secret \"k\""),

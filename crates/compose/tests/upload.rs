@@ -71,7 +71,9 @@ fn each_error_and_warning_has_its_line() {
     ] {
         let text = format!("{WEB}{rest}\n");
         let line = text.lines().position(|line| line.ends_with("# here")).map(|index| index + 1);
-        let (stack, diagnostics) = convert(&text, &[], &[]);
+        let (stack, mut diagnostics) = convert(&text, &[], &[]);
+        // This warning concerns the whole file.
+        diagnostics.retain(|found| !found.message.contains("With --compose"));
         assert_eq!((stack.is_none(), diagnostics.is_empty()), (is_error, false), "{text}{diagnostics:?}");
         assert!(diagnostics.iter().all(|found| (found.is_error, found.line) == (is_error, line)), "{text}{diagnostics:?}");
     }

@@ -24,8 +24,8 @@ pub(super) fn ignored_keys(context: &StackContext<'_>, service: &Node<'_>) -> Re
     let of_mount = |mount: &Node<'_>| {
         let mut ignored = mount.present_keys("volumes", &["cluster"]);
         let of_volume: &[&str] = if mount.get("source").is_some() { &["labels", "selinux"] } else { &VOLUME_KEYS };
-        for (section, keys) in [("bind", &BIND_KEYS[1 + usize::from(context.is_compose())..]), ("volume", of_volume), ("tmpfs", &["mode"])]
-        {
+        let of_tmpfs: &[&str] = if mount.value["tmpfs"]["mode"].is_null() || context.follows_compose("tmpfs") { &[] } else { &["mode"] };
+        for (section, keys) in [("bind", &BIND_KEYS[1 + usize::from(context.is_compose())..]), ("volume", of_volume), ("tmpfs", of_tmpfs)] {
             ignored.extend(mount.get(section).map(|node| node.present_keys(&format!("volumes.{section}"), keys)).unwrap_or_default());
         }
         ignored
@@ -66,7 +66,8 @@ fn mount(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<Mount
             let options = node.get("tmpfs").map(|tmpfs| {
                 tmpfs.check_keys(&["size", "mode"])?;
                 let size_bytes = tmpfs.get("size").map_or(Ok(0), |size| size.bytes())?;
-                Ok(TmpfsOptions { size_bytes, ..TmpfsOptions::default() })
+                let mode = tmpfs.get("mode").filter(|_| context.is_compose()).map_or(Ok(0), |mode| mode.mode())?;
+                Ok(TmpfsOptions { size_bytes, mode, ..TmpfsOptions::default() })
             });
             Ok(Mount { tmpfs_options: options.transpose()?, ..mount })
         }
