@@ -57,7 +57,7 @@ impl<'a> Observation<'a> {
         let mode = &counted.current.spec.mode;
         let is_global = mode.is_global();
         let mut slots = Slots::new();
-        for task in state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Remove && is_up_to_date(state, task)) {
+        for task in state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Remove) {
             slots.entry((task.slot, task.node_id.filter(|_| is_global))).or_default().push(task);
         }
         let desired = match &mode.replicated_job {
@@ -86,7 +86,12 @@ impl<'a> Observation<'a> {
         };
         for mut tasks in slots.into_values() {
             tasks.sort_by_key(|task| (task.created_at, task.id));
-            observation.add_slot(state, &tasks, since);
+            // After the return to an earlier spec, the updater runs it again. The end of its earlier task is no verdict on that run.
+            let awaits_update = service.job.is_none() && tasks.last().is_some_and(|task| !is_up_to_date(state, task));
+            tasks.retain(|task| is_up_to_date(state, task));
+            if !awaits_update || tasks.iter().any(|task| is_desired(task)) {
+                observation.add_slot(state, &tasks, since);
+            }
         }
         observation
     }

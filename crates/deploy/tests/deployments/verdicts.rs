@@ -196,3 +196,11 @@ fn the_doctor_advises_a_rollback_only_after_a_success() {
         assert_eq!(problem.advice.contains("stack rollback"), has_succeeded);
     }
 }
+
+#[test]
+fn the_return_to_an_earlier_spec_awaits_its_new_run() {
+    let mut world = World::deployed("seed=brief1 once");
+    assert_eq!(world.deploy("seed=brief2 once"), "succeeded");
+    assert_eq!(world.deploy("seed=brief1 once"), "succeeded");
+    assert_eq!(world.state.tasks().filter(|task| task.status.state == swarm_types::TaskState::Complete).count(), 3);
+}
