@@ -45,6 +45,22 @@ async fn only_a_request_that_reaches_a_task_gets_status_100() {
 }
 
 #[tokio::test]
+async fn a_refused_request_can_finish_its_small_body() {
+    let proxy = start_app(&[1]).await;
+    let mut client = connect(&proxy, 1).await;
+    let request = Request::put("http://other.test/").header("content-length", 5).body(()).unwrap();
+    let (response, mut upload) = client.send_request(request, false).unwrap();
+    // A reset would arrive before the responses to later requests.
+    for _ in 0..2 {
+        client = client.ready().await.unwrap();
+        let (later, _) = client.send_request(put("other.test", 0), true).unwrap();
+        later.await.unwrap();
+    }
+    upload.send_data("hello".into(), true).unwrap();
+    assert_eq!(response.await.unwrap().status(), 404);
+}
+
+#[tokio::test]
 #[ignore = "needs curl"]
 async fn a_query_reaches_the_task_as_with_http1() {
     let proxy = start_app(&[1]).await;

@@ -18,14 +18,21 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
-use tokio::sync::{Notify, oneshot};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::timeout,
+};
 
 /// Half of the first window, so that the large window arrives before TCP's slow start has filled the first.
 const LARGE_UPLOAD_BYTES: usize = 128 << 10;
 /// Smaller frames do not count, because h2 ends a connection that fills a large window with tiny frames.
 const BULK_FRAME_BYTES_MIN: usize = 512;
+/// The proxy reads a refused body up to this size before it responds. The stream would otherwise end with a reset, which curl 7.88 reports
+/// instead of the response.
+const DISCARDED_BYTES_MAX: u64 = 256 << 10;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// h2 resets the stream after an error, because its handles are dropped.
 pub(super) async fn serve(
@@ -40,7 +47,11 @@ pub(super) async fn serve(
     let first_read_tx = expects_continue.then_some(first_read_tx);
     let mut first_read_rx = first_read_rx.fuse();
     let remaining_bytes = request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    let request = request.map(|stream| Body::wrap(RequestBody { stream, remaining_bytes, first_read_tx, bulk_bytes: 0, large_upload }));
+    let is_small = !expects_continue && remaining_bytes.is_some_and(|bytes: u64| bytes <= DISCARDED_BYTES_MAX);
+    let (unread_tx, unread_rx) = is_small.then(oneshot::channel::<RecvStream>).unzip();
+    let request = request.map(|stream| {
+        Body::wrap(RequestBody { stream: Some(stream), unread_tx, remaining_bytes, first_read_tx, bulk_bytes: 0, large_upload })
+    });
     let mut handling = Box::pin(handle(client, request));
     let response = loop {
         tokio::select! {
@@ -51,7 +62,18 @@ pub(super) async fn serve(
         }
     };
     drop(handling);
+    if let Some(unread) = unread_rx.and_then(|mut unread_rx| unread_rx.try_recv().ok()) {
+        // A slower client gets the response with the reset.
+        timeout(DISCARD_TIMEOUT, discard_body(unread)).await.unwrap_or(Ok(()))?;
+    }
     send_response(response, responder).await
+}
+
+async fn discard_body(mut stream: RecvStream) -> Result<(), h2::Error> {
+    while let Some(data) = stream.data().await.transpose()? {
+        stream.flow_control().release_capacity(data.len())?;
+    }
+    Ok(())
 }
 
 async fn send_response(response: Response<ResponseBody>, mut responder: SendResponse<Bytes>) -> Result<(), BoxError> {
@@ -102,13 +124,24 @@ fn find_reset_reason(error: &(dyn Error + 'static)) -> Reason {
 }
 
 struct RequestBody {
-    stream: RecvStream,
+    stream: Option<RecvStream>,
+    /// Receives the stream if the body is dropped before its first read.
+    unread_tx: Option<oneshot::Sender<RecvStream>>,
     /// h2 resets a stream whose data differs from its `Content-Length`.
     remaining_bytes: Option<u64>,
     /// Causes status 100. The first read follows the guards and the connect to a task, so a refused client uploads nothing.
     first_read_tx: Option<oneshot::Sender<()>>,
     bulk_bytes: usize,
     large_upload: Arc<Notify>,
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        if let Some((unread_tx, stream)) = self.unread_tx.take().zip(self.stream.take()) {
+            // Without a receiver, the response has begun.
+            unread_tx.send(stream).ok();
+        }
+    }
 }
 
 impl HttpBody for RequestBody {
@@ -120,10 +153,12 @@ impl HttpBody for RequestBody {
             // Without a receiver, the client has its final response.
             let _ = first_read_tx.send(());
         }
-        let Some(data) = ready!(self.stream.poll_data(cx)?) else {
-            return self.stream.poll_trailers(cx)?.map(|trailers| trailers.map(Frame::trailers).map(Ok));
+        self.unread_tx = None;
+        let stream = self.stream.as_mut().expect("only the drop takes the stream");
+        let Some(data) = ready!(stream.poll_data(cx)?) else {
+            return stream.poll_trailers(cx)?.map(|trailers| trailers.map(Frame::trailers).map(Ok));
         };
-        self.stream.flow_control().release_capacity(data.len())?;
+        stream.flow_control().release_capacity(data.len())?;
         self.remaining_bytes = self.remaining_bytes.map(|bytes| bytes.saturating_sub(data.len() as u64));
         if self.bulk_bytes >= LARGE_UPLOAD_BYTES {
             self.large_upload.notify_one();
@@ -134,7 +169,7 @@ impl HttpBody for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        self.stream.as_ref().is_none_or(RecvStream::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
