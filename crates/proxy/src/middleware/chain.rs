@@ -61,6 +61,8 @@ struct RequestState<'a> {
     body: Body,
     /// The scheme that the client used. A middleware may change `X-Forwarded-Proto` afterwards.
     is_https: bool,
+    /// As in Traefik, a request that passes a redirect to HTTPS gets the headers of HTTPS.
+    has_passed_https_redirect: bool,
     has_replaced_path: bool,
     edits: Vec<ResponseEdit<'a>>,
 }
@@ -98,7 +100,8 @@ impl Chain {
         F: Future<Output = Response<Body>> + Send,
     {
         let (mut head, body) = request.into_parts();
-        let mut state = RequestState { body, is_https: is_https(&head), has_replaced_path: false, edits: Vec::new() };
+        let mut state =
+            RequestState { body, is_https: is_https(&head), has_passed_https_redirect: false, has_replaced_path: false, edits: Vec::new() };
         let own_response = 'response: {
             for (step, settings_bytes) in &self.steps {
                 let head_bytes = measure_head(&head);
@@ -190,14 +193,19 @@ impl Step {
                 request.apply(&mut head.headers);
                 edits.push(ResponseEdit::Headers(response));
                 let is_marked = https_markers.iter().any(|(name, value)| head.headers.get(name).is_some_and(|own| own == value));
-                edits.extend((state.is_https || is_marked).then_some(ResponseEdit::Headers(https_response)));
+                edits.extend(
+                    (state.is_https || state.has_passed_https_redirect || is_marked).then_some(ResponseEdit::Headers(https_response)),
+                );
             }
             Self::Cors(policy) => {
                 let shared = Arc::clone(policy);
                 let allowed_origin = work.run(head, move |head, meter| shared.check_request(head, meter)).await??;
                 edits.push(ResponseEdit::Cors { policy, allowed_origin });
             }
-            Self::RedirectScheme(settings) => redirect_to_scheme(settings, head)?,
+            Self::RedirectScheme(settings) => {
+                redirect_to_scheme(settings, head)?;
+                state.has_passed_https_redirect = settings.to_https;
+            }
             Self::RedirectRegex { pattern, replacement, is_permanent } => {
                 let pattern = pattern.clone();
                 let replacement = Arc::clone(replacement);

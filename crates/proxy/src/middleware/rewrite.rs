@@ -51,7 +51,7 @@ struct PathChange<'a> {
 }
 
 fn plan_change<'a>(rewrite: &'a PathRewrite, path: &'a str, meter: &WorkMeter) -> Option<PathChange<'a>> {
-    let strip = |length: usize| PathChange { path: path[length..].into(), record: Some(("x-forwarded-prefix", &path[..length])) };
+    let strip = |length: usize| PathChange { path: merge_slashes(&path[length..]), record: Some(("x-forwarded-prefix", &path[..length])) };
     let replace = |new_path| PathChange { path: new_path, record: Some((REPLACED_PATH, path)) };
     match rewrite {
         PathRewrite::AddPrefix(prefix) => Some(PathChange { path: format!("{prefix}{path}").into(), record: None }),
@@ -69,6 +69,14 @@ fn plan_change<'a>(rewrite: &'a PathRewrite, path: &'a str, meter: &WorkMeter) -
             pattern.replace(path, replacement, meter).map(|new_path| replace(new_path.into()))
         }
     }
+}
+
+/// Only an earlier rewrite can have doubled a slash.
+fn merge_slashes(path: &str) -> Cow<'_, str> {
+    if !path.contains("//") {
+        return path.into();
+    }
+    Cow::Owned(path.split_inclusive('/').filter(|segment| *segment != "/").collect())
 }
 
 fn encode(path: &str) -> Cow<'_, str> {
