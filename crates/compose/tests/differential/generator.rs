@@ -1,7 +1,7 @@
 //! Generates projects. Few names and values make the files collide often.
 //!
-//! The projects avoid three faults of Compose, which `findings/compose-*.sh` show: `!reset` beside a merge key, one name in two files of
-//! an `extends` chain, and an item that returns to an earlier value.
+//! The projects avoid four faults of Compose, which `findings/compose-*.sh` show: `!reset` beside a merge key, one name in two files of
+//! an `extends` chain, an item that returns to an earlier value, and a value that starts with a line feed and a space.
 
 use crate::case::Case;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
@@ -45,9 +45,9 @@ const PLAIN_SCALARS: &str = "null|null|1|1.10|022|0x1F|1e3|1_000|yes|1:30";
 
 /// Only `--compose` gives these texts a value.
 const COMPOSE_TEXTS: &str = "$D|${D:-d}|${E-e}|${INNER:-none}|$COMPOSE_PROJECT_NAME|a$ $1|${A:-{a}b}";
-const COMMAND_PARTS: &str = r#"b| | |#|\n|\z|\ |"c \t;\""|''d\n&''|""|$$(e f)|`g h`| && | 2>|;"#;
+const COMMAND_PARTS: &str = r#"b| | |#|b\n|\z|\ |"c \t;\""|''d\n&''|""|$$(e f)|`g h`| && | 2>|;"#;
 /// The parts of a value in an env file.
-const ENV_WORDS: &str = r"a|b c| |#|x #d|$A|${B}|$C|$D|${E:-e}|$U|$$|$ |\n|\\|\$A|\z|\0101|é|=|:";
+const ENV_WORDS: &str = r"a|b c| |#|x #d|$A|${B}|$C|$D|${E:-e}|$U|$$|$ |a\n|\\|\$A|\z|\0101|é|=|:";
 
 /// An even seed merges files, and an odd one uses `include` and `extends`. Every second pair has `--compose`.
 pub(crate) fn generate(seed: u64) -> Case {
