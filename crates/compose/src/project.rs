@@ -4,7 +4,7 @@ use crate::LoadOptions;
 use crate::dialect::DialectDifferences;
 use crate::error::Result;
 use crate::node::Node;
-use serde_norway::Mapping;
+use serde_norway::{Mapping, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
@@ -62,6 +62,11 @@ impl Project {
         // An absolute path stays as written. A different spelling would change the spec and restart the tasks.
         if full.starts_with('/') { full } else { clean_path(&self.dir.join(full)).display().to_string() }
     }
+}
+
+/// Whether Compose resolves the option `device` of this volume like the source of a bind.
+pub(crate) fn binds_device(volume: &Value) -> bool {
+    volume["driver"] == "local" && volume["driver_opts"]["o"] == "bind"
 }
 
 pub(crate) fn resolve_path(dir: &Path, text: &str) -> PathBuf {

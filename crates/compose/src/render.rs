@@ -2,10 +2,11 @@
 
 use crate::error::Result;
 use crate::node::{Node, scalar};
+use crate::project::binds_device;
 use crate::short::volume::IGNORED_OPTIONS;
 use crate::stack::build::is_remote_context;
 use crate::stack::{context::external, environment, ports, unsupported};
-use crate::{LoadOptions, Project, yaml};
+use crate::{Dialect, LoadOptions, Project, yaml};
 use serde_norway::{Mapping, Value};
 
 impl Project {
@@ -37,6 +38,14 @@ fn resolve_sections(project: &Project, load_options: &LoadOptions<'_>) -> Result
             match section.as_str() {
                 "services" => resolve_service(project, load_options, &path, object)?,
                 _ => resolve_object(project, &path, &key, object)?,
+            }
+            if matches!(load_options.dialect, Dialect::Compose)
+                && binds_device(object)
+                && let Some(Value::String(device)) = object["driver_opts"].get_mut("device")
+                && !device.is_empty()
+                && !device.starts_with('$')
+            {
+                *device = project.host_path(device, load_options);
             }
             if load_options.interpolate {
                 double_dollars(object);

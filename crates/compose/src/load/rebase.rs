@@ -1,6 +1,6 @@
 //! Rewrites the relative paths of an included or extended file, so that they resolve from the file that names it.
 
-use crate::project::clean_path;
+use crate::project::{binds_device, clean_path};
 use crate::stack::build::is_remote_context;
 use serde_norway::{Mapping, Value};
 use std::path::{Path, PathBuf};
@@ -28,6 +28,11 @@ impl<'a> PathPrefix<'a> {
         }
         for section in ["secrets", "configs"] {
             objects(tree, section).for_each(|object| self.rebase_key(object, "file"));
+        }
+        for volume in objects(tree, "volumes") {
+            if binds_device(volume) {
+                self.rebase_key(&mut volume["driver_opts"], "device");
+            }
         }
     }
 

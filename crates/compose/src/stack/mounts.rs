@@ -4,6 +4,7 @@ use super::context::{StackContext, external};
 use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
+use crate::project::binds_device;
 use crate::short::volume::IGNORED_OPTIONS;
 use swarm_types::claims::Storage;
 use swarm_types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
@@ -121,10 +122,18 @@ fn volume(context: &StackContext<'_>, key: &str, node: &Node<'_>, mut mount: Mou
     mount.source = context.name_of(&mount.source, object)?;
     if external(object)?.is_none() {
         options.labels = context.labels(object.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default());
-        let driver = Driver {
+        let mut driver = Driver {
             name: object.get("driver").map(|driver| driver.text()).transpose()?.unwrap_or_default(),
             options: object.get("driver_opts").map(|options| options.labels()).transpose()?.unwrap_or_default(),
         };
+        if let Some(device) = driver.options.get_mut("device")
+            && binds_device(object.value)
+            && !device.is_empty()
+            && !device.starts_with('/')
+            && context.follows_compose("the relative device of a volume")
+        {
+            *device = context.project.host_path(device, context.load_options);
+        }
         options.driver_config = (driver != Driver::default()).then_some(driver);
     }
     mount.volume_options = Some(options);

@@ -75,6 +75,16 @@ fn a_remaining_difference_is_a_warning_or_an_error() {
 }
 
 #[test]
+fn the_relative_device_of_a_volume_starts_at_the_project() {
+    let text = file("volumes: ['v:/v']") + "\nvolumes: {v: {driver: local, driver_opts: {o: bind, device: ./data}}}";
+    for (dialect, expected) in [(Dialect::Compose, "/app/data"), (Dialect::Stack, "./data")] {
+        let stack = convert(dialect, &text).unwrap();
+        let container = json!(stack.spec.services[0].spec.task_template.container_spec);
+        assert_eq!(container["Mounts"][0]["VolumeOptions"]["DriverConfig"]["Options"]["device"], expected);
+    }
+}
+
+#[test]
 fn a_link_orders_and_names_a_service_with_dots() {
     let text = "services: {a: {image: x, links: ['b.c:db'], networks: [n.1]}, b.c: {image: x, networks: [default, n.1]}}
 networks: {n.1: {driver: bridge}}";
