@@ -3,7 +3,7 @@
 use super::{
     ProjectPlan,
     inventory::{Inventory, NODE_CONSTRAINT, owner_name},
-    mounts::{creates_source, mounts_mut, mounts_of, source_of, stack_mounts},
+    mounts::{bound_path, creates_source, driver_option, mounts_mut, mounts_of, source_of, stack_mounts},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,12 +45,13 @@ pub(super) fn choose_homes(inventory: &Inventory<'_>, spec: &mut StackSpec, plan
                 reports.entry(node).or_default().push((*source).to_owned());
             }
         }
-        let with_binds = group.services.iter().filter(|it| placed_claims(inventory, &file, it).any(|claim| claim.storage == Storage::Bind));
+        let with_binds = group.services.iter().filter(|it| placed_sources(inventory, &file, it).into_iter().any(is_bind_path));
         let owners = BTreeSet::from_iter(with_binds.map(|service| owner_name(service)));
         for service in spec.services.iter_mut().filter(|service| owners.contains(&owner_name(&service.spec))) {
             tie_to_node(inventory, &mut service.spec, node);
         }
     }
+    plan.notes.extend(describe_shared_memory(&file));
     plan.changes = record_search(inventory.state, &Vec::from_iter(reports.values().flatten().cloned()), &reports);
     plan.running_writer = explain_compose_writers(inventory, &file);
 }
@@ -68,13 +69,30 @@ fn placed_claims<'a>(inventory: &Inventory<'_>, file: &StackSpec, spec: &'a Serv
     })
 }
 
+/// A volume that binds a folder also needs the node of that folder.
+fn placed_sources<'a>(inventory: &Inventory<'_>, file: &StackSpec, spec: &'a ServiceSpec) -> Vec<&'a str> {
+    let sources = placed_claims(inventory, file, spec).flat_map(|claim| bound_path(claim.mount).into_iter().chain([claim.source()]));
+    sources.filter(|source| inventory.may_read(source)).collect()
+}
+
+/// A volume in memory has no record, so nothing keeps its users together.
+fn describe_shared_memory(file: &StackSpec) -> Vec<String> {
+    let mut users = BTreeMap::<&str, BTreeSet<String>>::new();
+    for (spec, mount) in stack_mounts(file).filter(|(_, mount)| driver_option(mount, "type") == Some("tmpfs")) {
+        users.entry(source_of(mount)).or_default().insert(owner_name(spec));
+    }
+    users.retain(|_, owners| owners.len() > 1);
+    users.keys().map(|name| format!("volume {name}: each node has its own tmpfs; without `driver_opts`, its users stay together")).collect()
+}
+
 fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGroup<'a>> {
-    let written = BTreeSet::from_iter(stack_mounts(file).filter(|(_, mount)| !mount.read_only).map(|(_, mount)| source_of(mount)));
+    let writable = stack_mounts(file).filter(|(_, mount)| !mount.read_only);
+    let written = BTreeSet::from_iter(writable.flat_map(|(_, mount)| bound_path(mount).into_iter().chain([source_of(mount)])));
     let mut by_owner = BTreeMap::<_, DataGroup<'a>>::new();
     for spec in file.services.iter().map(|service| &service.spec) {
         let group = by_owner.entry(owner_name(spec)).or_default();
         group.services.push(spec);
-        group.sources.extend(placed_claims(inventory, file, spec).map(|claim| (claim.source(), written.contains(claim.source()))));
+        group.sources.extend(placed_sources(inventory, file, spec).into_iter().map(|source| (source, written.contains(source))));
     }
     let mut groups = Vec::<DataGroup<'a>>::new();
     for mut group in by_owner.into_values().filter(|group| !group.sources.is_empty()) {
@@ -174,6 +192,8 @@ impl DataGroup<'_> {
             "no longer exists"
         } else if mounts.any(creates_source) {
             "is created as an empty folder"
+        } else if self.services.iter().flat_map(|spec| mounts_of(spec)).any(|mount| bound_path(mount) == Some(source)) {
+            return Err(format!("the device {source} of a volume does not exist on node {host}; create that folder"));
         } else {
             return Err(format!("bind {source}: node {host} lacks it, and `create_host_path` is false"));
         };

@@ -1,6 +1,6 @@
 //! Joins what the state and the nodes know about the data of a project, as far as the client may learn it.
 
-use super::mounts::{mounts_of, object_name, source_of, stack_mounts};
+use super::mounts::{bound_path, mounts_of, object_name, source_of, stack_mounts};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{Admission, View};
 use swarm_planner::Constraint;
@@ -32,6 +32,7 @@ pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<Surv
     let mounts = stack_mounts(spec).map(|(_, mount)| mount).chain(inventory.deployed.values().flat_map(|spec| mounts_of(spec)));
     let sources = mounts.filter(|mount| Storage::of(mount).is_some()).map(|mount| source_of(mount).to_owned());
     let sources = sources
+        .chain(stack_mounts(spec).filter_map(|(_, mount)| bound_path(mount)).map(str::to_owned))
         .chain(project.volume_keys.iter().map(|key| format!("{}_{key}", project.name)))
         .chain(project.relative_binds.values().map(|bind| object_name(stack, &bind.path)));
     let sources = BTreeSet::from_iter(sources.filter(|source| inventory.may_read(source)));
@@ -161,7 +162,8 @@ impl<'a> Inventory<'a> {
     }
 
     pub(super) fn deployed_users(&self, source: &str) -> Vec<&'a ServiceSpec> {
-        self.deployed.values().copied().filter(|spec| mounts_of(spec).any(|mount| source_of(mount) == source)).collect()
+        let specs = self.deployed.values().copied();
+        specs.filter(|spec| mounts_of(spec).any(|mount| source_of(mount) == source || bound_path(mount) == Some(source))).collect()
     }
 
     /// Returns the node to which an earlier deployment has tied the service.
@@ -204,7 +206,8 @@ fn check_size(project: &ComposeProject, spec: &StackSpec) -> Result<(), String> 
         .chain(project.relative_binds.values().flat_map(|bind| bind.files.iter().map(|file| &file.path).chain([&bind.path])))
         .chain(spec.services.iter().map(|service| &service.spec.name))
         .chain([&project.name, &project.folder]);
-    if counts.into_iter().any(|count| count > ITEMS_MAX) || paths.any(|path| path.len() > PATH_BYTES_MAX) {
+    let has_long_device = mounts().filter_map(bound_path).any(|path| path.len() > PATH_BYTES_MAX);
+    if counts.into_iter().any(|count| count > ITEMS_MAX) || has_long_device || paths.any(|path| path.len() > PATH_BYTES_MAX) {
         return Err(format!(
             "with --compose, a stack has at most {ITEMS_MAX} each of services, mounts and constraints, \
              and a path has at most {PATH_BYTES_MAX} bytes"

@@ -157,6 +157,26 @@ fn a_later_deployment_keeps_the_data_from_anywhere_and_without_its_node() {
 }
 
 #[test]
+fn the_options_of_a_volume_count() {
+    let fixture = Fixture::with_data(&[(3, "/disk")]);
+    for (options, part, is_tied) in [
+        (json!({"o": "bind", "device": "/disk/"}), "/disk: stays a bind on node n3", true),
+        (json!({"o": "bind", "device": "/none"}), "the device /none of a volume does not exist", false),
+        (json!({"type": "tmpfs"}), "each node has its own tmpfs", false),
+    ] {
+        let mut stack = fixture.parse("n1", "data; data:ro");
+        for service in &mut stack.services {
+            let mount = &mut service.spec.task_template.container_spec.as_mut().unwrap().mounts[0];
+            mount.volume_options = serde_json::from_value(json!({"DriverConfig": {"Options": options}})).unwrap();
+        }
+        assert_eq!(survey_request(&fixture.view, "shop", &stack).unwrap().sources.contains("/disk"), is_tied);
+        let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+        assert!(format!("{plan:?}").contains(part), "{plan:?}");
+        assert_eq!(format!("{stack:?}").contains(&format!("node.id=={}", node(3))), is_tied);
+    }
+}
+
+#[test]
 fn new_data_waits_for_a_silent_node() {
     let mut fixture = Fixture::with_data(&[]);
     fixture.surveys.insert(node(3), Err("down".into()));
