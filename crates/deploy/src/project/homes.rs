@@ -22,6 +22,8 @@ struct DataGroup<'a> {
     services: Vec<&'a ServiceSpec>,
     /// Whether a service of the file writes it, by the source.
     sources: BTreeMap<&'a str, bool>,
+    /// The names of the services that share a `tmpfs`.
+    tmpfs_users: BTreeSet<String>,
 }
 
 pub(super) fn choose_homes(inventory: &Inventory<'_>, spec: &mut StackSpec, plan: &mut ProjectPlan) {
@@ -46,12 +48,13 @@ pub(super) fn choose_homes(inventory: &Inventory<'_>, spec: &mut StackSpec, plan
             }
         }
         let with_binds = group.services.iter().filter(|it| placed_sources(inventory, &file, it).into_iter().any(is_bind_path));
-        let owners = BTreeSet::from_iter(with_binds.map(|service| owner_name(service)));
+        let owners = BTreeSet::from_iter(with_binds.map(|service| owner_name(service)).chain(group.tmpfs_users.iter().cloned()));
+        let host = inventory.state.hostname(node);
+        plan.notes.extend(group.tmpfs_users.iter().map(|name| format!("service {name}: shares a tmpfs, and stays on node {host}")));
         for service in spec.services.iter_mut().filter(|service| owners.contains(&owner_name(&service.spec))) {
             tie_to_node(inventory, &mut service.spec, node);
         }
     }
-    plan.notes.extend(describe_shared_memory(&file));
     plan.changes = record_search(inventory.state, &Vec::from_iter(reports.values().flatten().cloned()), &reports);
     plan.running_writer = explain_compose_writers(inventory, &file);
 }
@@ -75,14 +78,15 @@ fn placed_sources<'a>(inventory: &Inventory<'_>, file: &StackSpec, spec: &'a Ser
     sources.filter(|source| inventory.may_read(source)).collect()
 }
 
-/// A volume in memory has no record, so nothing keeps its users together.
-fn describe_shared_memory(file: &StackSpec) -> Vec<String> {
+/// Returns the volumes of the type `tmpfs` that several services mount. They have no record that would keep their users together.
+fn find_shared_tmpfs(file: &StackSpec) -> BTreeMap<&str, BTreeSet<String>> {
+    let global = BTreeSet::from_iter(file.services.iter().filter(|it| it.spec.mode.is_global()).map(|it| &it.spec.name));
     let mut users = BTreeMap::<&str, BTreeSet<String>>::new();
     for (spec, mount) in stack_mounts(file).filter(|(_, mount)| driver_option(mount, "type") == Some("tmpfs")) {
-        users.entry(source_of(mount)).or_default().insert(owner_name(spec));
+        users.entry(source_of(mount)).or_default().extend(Some(owner_name(spec)).filter(|owner| !global.contains(owner)));
     }
     users.retain(|_, owners| owners.len() > 1);
-    users.keys().map(|name| format!("volume {name}: each node has its own tmpfs; without `driver_opts`, its users stay together")).collect()
+    users
 }
 
 fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGroup<'a>> {
@@ -94,11 +98,19 @@ fn find_groups<'a>(inventory: &Inventory<'_>, file: &'a StackSpec) -> Vec<DataGr
         group.services.push(spec);
         group.sources.extend(placed_sources(inventory, file, spec).into_iter().map(|source| (source, written.contains(source))));
     }
+    for (source, owners) in find_shared_tmpfs(file) {
+        for owner in owners {
+            let group = by_owner.entry(owner.clone()).or_default();
+            group.sources.insert(source, true);
+            group.tmpfs_users.insert(owner);
+        }
+    }
     let mut groups = Vec::<DataGroup<'a>>::new();
     for mut group in by_owner.into_values().filter(|group| !group.sources.is_empty()) {
         for other in Vec::from_iter(groups.extract_if(.., |other| group.shares_data(other))) {
             group.services.extend(other.services);
             group.sources.extend(other.sources);
+            group.tmpfs_users.extend(other.tmpfs_users);
         }
         groups.push(group);
     }
@@ -122,7 +134,7 @@ impl DataGroup<'_> {
     /// Returns `None` if the records decide alone.
     fn choose_node(&self, inventory: &Inventory<'_>) -> Result<Option<NodeId>, String> {
         let is_settled = |source: &&str| !inventory.recorded_homes(source).is_empty() || !inventory.deployed_users(source).is_empty();
-        if self.sources.keys().all(|source| !is_bind_path(source) && is_settled(source)) {
+        if self.tmpfs_users.is_empty() && self.sources.keys().all(|source| !is_bind_path(source) && is_settled(source)) {
             return Ok(None);
         }
         let state = inventory.state;

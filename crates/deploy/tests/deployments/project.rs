@@ -162,7 +162,7 @@ fn the_options_of_a_volume_count() {
     for (options, part, is_tied) in [
         (json!({"o": "bind", "device": "/disk/"}), "/disk: stays a bind on node n3", true),
         (json!({"o": "bind", "device": "/none"}), "the device /none of a volume does not exist", false),
-        (json!({"type": "tmpfs"}), "each node has its own tmpfs", false),
+        (json!({"type": "tmpfs"}), "shares a tmpfs, and stays on node n1", false),
     ] {
         let mut stack = fixture.parse("n1", "data; data:ro");
         for service in &mut stack.services {
@@ -173,6 +173,7 @@ fn the_options_of_a_volume_count() {
         let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
         assert!(format!("{plan:?}").contains(part), "{plan:?}");
         assert_eq!(format!("{stack:?}").contains(&format!("node.id=={}", node(3))), is_tied);
+        assert_eq!(format!("{stack:?}").matches("node.id==").count(), 2);
     }
 }
 
