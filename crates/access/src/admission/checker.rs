@@ -139,7 +139,9 @@ impl Checker<'_> {
             let start = action.trim_start_matches(['-', ' ']);
             is_plain && action.matches('"').count().is_multiple_of(2) && (start.starts_with('.') || start.starts_with("index "))
         };
-        let mut actions = text.split("{{").skip(1).map(|rest| rest.split_once("}}")).enumerate();
+        // `--compose` writes literal braces in this form. It only shortens the text, and an action around it counts as unclosed.
+        let pieces = text.split(r#"{{"{{"}}"#);
+        let mut actions = pieces.flat_map(|piece| piece.split("{{").skip(1)).map(|rest| rest.split_once("}}")).enumerate();
         let is_valid = actions.all(|(index, parts)| index < TEMPLATE_ACTIONS_MAX && parts.is_some_and(|(action, _)| inserts_value(action)));
         self.check_field(Field::TEMPLATES, is_valid);
     }

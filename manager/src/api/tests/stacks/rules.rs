@@ -152,6 +152,7 @@ rows! {
         ["Healthcheck/Interval", 1_000_000, "--field Healthcheck"],
         ["Env", ["A={{.Node.ID}}-{{ index .Service.Labels \"a\" }}"], FREE],
         ["Env", ["A={{range .Service.Labels}}a{{end}}"], "--field Templates"],
+        ["Env", ["A={{\"{{\"}}{{range .Service.Labels}}a{{end}}"], "--field Templates"],
     ]
     network_settings: networks [
         ["/Options", {"encrypted": "", "com.docker.network.driver.mtu": "1400"}, FREE],
