@@ -17,6 +17,8 @@ pub struct Project {
     pub(crate) is_name_declared: bool,
     /// With `--compose`, the values of secrets and configs, by the key path of their `environment` and the name of the variable.
     pub(crate) payload_variables: BTreeMap<(String, String), String>,
+    /// Those of its keys whose value comes from the `.env` of another folder.
+    pub(crate) foreign_variables: BTreeSet<(String, String)>,
     /// With `--compose`, the unset variables including those with a default.
     pub(crate) missing_variables: BTreeSet<String>,
     pub(crate) version: String,

@@ -48,7 +48,7 @@ pub use ids::*;
 pub use mount::*;
 pub use network::*;
 pub use node::*;
-pub use objects::dns_zone::{DnsProvider, DnsVariables, DnsZoneSpec, DnsZoneStatus, InvalidDnsZone};
+pub use objects::dns_zone::{DnsProvider, DnsVariables, DnsZoneSpec, InvalidDnsZone};
 pub use objects::metadata::{Labels, STACK_IMAGE_LABEL, STACK_LABEL, Version, is_default};
 pub use objects::proxy::{
     AcmeSpec, CERTIFICATE_LABEL, DefaultEntryPoints, DefinitionOption, EntryPoint, EntryPoints, HttpsRedirect, ProxySpec, ROUTE_LABEL,
@@ -60,6 +60,7 @@ pub use payload::*;
 pub use registry_auth::*;
 pub use release::Release;
 pub use responses::finding::{Finding, Severity};
+pub use responses::routes::DnsZoneStatus;
 pub use responses::{alerts, backup, diagnosis, distribution, network_inspection, routes};
 pub use service::*;
 pub use swarm::*;

@@ -87,6 +87,11 @@ fn load_project(working_dir: Option<&Path>, sources: &[Source], options: &LoadOp
     (project.version, project.tree) = loader.load_sources(sources)?;
     loader.inherit_variables(&mut project.tree)?;
     service_variables::inline_env_files(&mut project.tree, &project.dir, &scope, warnings)?;
+    for (key, value) in &project.payload_variables {
+        if !read_variable(&key.1, &project.dir, options).is_ok_and(|own| own.as_ref() == Some(value)) {
+            project.foreign_variables.insert(key.clone());
+        }
+    }
     Ok(project)
 }
 

@@ -1,9 +1,9 @@
 //! Converts the secrets and configs of a stack, and the references to them.
 
 use super::context::{StackContext, external};
+use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
-use crate::{ComposeError, read_variable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -82,7 +82,7 @@ pub(super) fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_
 pub enum SecretSource {
     File(PathBuf),
     Variable(String),
-    /// The arguments of [`read_variable`].
+    /// The arguments of `read_variable`.
     DotEnv {
         name: String,
         dir: PathBuf,
@@ -98,10 +98,7 @@ pub(super) fn secret_sources(context: &StackContext<'_>) -> Result<BTreeMap<Stri
             [None, None, None, Some(variable)] if context.is_compose() => {
                 let name = variable.text()?;
                 let dir = context.project.dir.clone();
-                // The value may come from the `.env` of an included project.
-                if read_variable(&name, &dir, context.load_options).ok()
-                    != Some(context.project.payload_variable(&variable, context.load_options)?)
-                {
+                if context.project.foreign_variables.contains(&(variable.path.clone(), name.clone())) {
                     continue;
                 }
                 SecretSource::DotEnv { name, dir }

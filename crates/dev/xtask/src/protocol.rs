@@ -18,6 +18,8 @@ const FOREIGN_PHRASES: &[&str] = &[
     "No space left on device",   // sled
     "Disk quota exceeded",       // sled
     "os error 28",               // sled
+    // dockerd, for a network plugin of global scope
+    "cannot downgrade network scope",
     // dockerd in swarm mode, which the CLI also talks to
     "could not choose an IP address to advertise",
     "could not find the system's IP address",
@@ -32,6 +34,8 @@ const FOREIGN_PHRASES: &[&str] = &[
     "error sending request",
     "not found or not accessible",
     "io error",
+    // PEM
+    "-----BEGIN CERTIFICATE-----",
     // ssh
     "Host key verification failed",
     // The error of a task in Docker's API, which has no code

@@ -2,7 +2,7 @@
 //!
 //! A zone is no part of the cluster's spec, because every client and every proxy can read that.
 
-use crate::{Finding, text_enum::text_enum, validate::is_api_host};
+use crate::{objects::swarm::is_api_host, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,17 +35,6 @@ impl fmt::Debug for DnsVariables {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("DnsVariables(redacted)")
     }
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct DnsZoneStatus {
-    pub name: String,
-    pub provider: DnsProvider,
-    pub domains: BTreeSet<String>,
-    pub resolvers: Vec<SocketAddr>,
-    /// The problems of the certificates of `Domains`, and the records that the leader could not remove.
-    pub problems: Vec<Finding>,
 }
 
 text_enum! {

@@ -316,3 +316,13 @@ pub struct RemoteManager {
 }
 
 crate::schema::inline_schema!(JoinRequest: {"type": "object", "description": "The body of Docker's `POST /swarm/join`."});
+
+/// Whether the certificate of the API port can name this host.
+#[must_use]
+pub fn is_api_host(host: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len()) && label.trim_matches('-') == label && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    let ends_in_number = host.rsplit('.').next().is_some_and(|label| label.chars().all(|c| c.is_ascii_digit()));
+    host.parse::<std::net::IpAddr>().is_ok() || (host.len() <= 253 && host.split('.').all(is_label) && !ends_in_number)
+}

@@ -1,8 +1,11 @@
 //! Defines the bodies of `/swarm/routes` and `/swarm/routes/import`. Docker has no such endpoints.
 
-use crate::{DnsZoneSpec, DnsZoneStatus, Finding, Payload, ProxySpec, Timestamp, text_enum::text_enum};
+use crate::{DnsProvider, DnsZoneSpec, Finding, Payload, ProxySpec, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
@@ -79,4 +82,15 @@ pub struct RouteImportPlan {
     pub changes: Vec<String>,
     /// The unusable parts of the request, and the new problems of routes.
     pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct DnsZoneStatus {
+    pub name: String,
+    pub provider: DnsProvider,
+    pub domains: BTreeSet<String>,
+    pub resolvers: Vec<SocketAddr>,
+    /// The problems of the certificates of `Domains`, and the records that the leader could not remove.
+    pub problems: Vec<Finding>,
 }

@@ -16,6 +16,7 @@ mod policy;
 mod resources;
 mod swarm;
 
+pub use crate::objects::swarm::is_api_host;
 pub use container::{check_container, check_container_form};
 pub use endpoint::{PortHolder, check_endpoint, check_ports_free};
 pub use engine_network::check_engine_networks;
@@ -26,4 +27,4 @@ pub use network::{CheckedNetwork, InvalidNetwork, PREDEFINED_NETWORKS, check_net
 pub use payload::{InvalidPayload, InvalidReference, PAYLOAD_NAME_CHARS_MAX, check_payload, check_references};
 pub use policy::{check_mode, check_mode_form, check_restart, check_update};
 pub use resources::{CPU_NANOS_MIN, MEMORY_BYTES_MIN, check_resources, check_resources_form};
-pub use swarm::{InvalidSwarmSpec, check_api, check_proxy, check_swarm, complete_swarm, is_api_host};
+pub use swarm::{InvalidSwarmSpec, check_api, check_proxy, check_swarm, complete_swarm};

@@ -1,6 +1,6 @@
 //! Completes and validates the cluster spec.
 
-use crate::{EntryPoints, Nanos, PortHandover, ProxySpec, SwarmSpec};
+use crate::{EntryPoints, Nanos, PortHandover, ProxySpec, SwarmSpec, objects::swarm::is_api_host};
 
 /// The only valid name of a cluster spec.
 const NAME: &str = "default";
@@ -99,16 +99,6 @@ pub fn check_api(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
 
 fn is_ui_host(host: &str) -> bool {
     is_api_host(host) && host.parse::<std::net::IpAddr>().is_err() && !host.contains(char::is_uppercase)
-}
-
-/// Whether the certificate of the API port can name this host.
-#[must_use]
-pub fn is_api_host(host: &str) -> bool {
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len()) && label.trim_matches('-') == label && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
-    };
-    let ends_in_number = host.rsplit('.').next().is_some_and(|label| label.chars().all(|c| c.is_ascii_digit()));
-    host.parse::<std::net::IpAddr>().is_ok() || (host.len() <= 253 && host.split('.').all(is_label) && !ends_in_number)
 }
 
 /// Checks all settings of the proxy except its constraints.

@@ -59,11 +59,11 @@ fn compile_lines(text: &str, prefix: &str) -> Vec<Regex> {
 
 /// Returns a block of the table. Its name has the seed.
 fn generate_service(choices: &str, seed: u64) -> String {
-    let mut dice = Dice(DefaultHasher::new());
-    dice.0.write_u64(seed);
+    let mut generator = ChoiceGenerator(DefaultHasher::new());
+    generator.0.write_u64(seed);
     let name = format!("seed{seed}");
-    let scheme = dice.pick(&["http", "http", "https"]);
-    let middlewares = Vec::from_iter((0..=dice.roll(CHAIN_LENGTH_MAX)).map(|position| format!("{name}-{position}")));
+    let scheme = generator.pick(&["http", "http", "https"]);
+    let middlewares = Vec::from_iter((0..=generator.roll(CHAIN_LENGTH_MAX)).map(|position| format!("{name}-{position}")));
     let mut lines = vec![
         format!("\nservice {name}"),
         format!("traefik.http.routers.{name}.rule=Host(`{name}.test`)"),
@@ -72,21 +72,22 @@ fn generate_service(choices: &str, seed: u64) -> String {
     ];
     lines.extend((scheme == "https").then(|| format!("traefik.http.routers.{name}.tls=true")));
     for middleware in middlewares {
-        let (kind, options) = dice.pick(&list_lines(choices, "middleware ")).split_once(' ').unwrap();
-        for option in options.split(' ').map(|alternatives| dice.pick_alternative(alternatives)).filter(|option| !option.is_empty()) {
+        let (kind, options) = generator.pick(&list_lines(choices, "middleware ")).split_once(' ').unwrap();
+        for option in options.split(' ').map(|alternatives| generator.pick_alternative(alternatives)).filter(|option| !option.is_empty()) {
             lines.push(format!("traefik.http.middlewares.{middleware}.{kind}.{option}"));
         }
     }
     for _ in 0..REQUESTS_PER_CHAIN {
-        let parts = Vec::from_iter(list_lines(choices, "request ").into_iter().map(|alternatives| dice.pick_alternative(alternatives)));
+        let parts =
+            Vec::from_iter(list_lines(choices, "request ").into_iter().map(|alternatives| generator.pick_alternative(alternatives)));
         lines.push(format!("curl {scheme}://{name}.test{}", parts.join(" ")));
     }
     lines.join("\n") + "\n"
 }
 
-struct Dice(DefaultHasher);
+struct ChoiceGenerator(DefaultHasher);
 
-impl Dice {
+impl ChoiceGenerator {
     fn roll(&mut self, sides: usize) -> usize {
         self.0.write_u8(0);
         usize::try_from(self.0.finish() >> 32).unwrap() % sides
