@@ -12,8 +12,8 @@ use std::{
 };
 use swarm_agent::identity::manager_requests;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
-use swarm_protocol::{IssueRequest, IssueResponse, paths};
-use swarm_types::{Availability, NodeId};
+use swarm_protocol::{IssueRequest, paths};
+use swarm_types::{Availability, NodeId, RemoteManager};
 use tempfile::TempDir;
 
 /// How long a manager may take to become ready.
@@ -43,7 +43,8 @@ pub struct Manager {
 
 /// Certificate, key and roots of a node.
 pub struct NodeIdentity {
-    pub issued: IssueResponse,
+    pub node_id: NodeId,
+    pub managers: Vec<RemoteManager>,
     pub credentials: Credentials,
     pub roots: RootBundle,
 }
@@ -122,6 +123,14 @@ impl Managers {
 }
 
 impl Manager {
+    /// Returns the identity that an agent on this manager's host would have.
+    pub fn load_identity(&self) -> Result<NodeIdentity> {
+        let stored = CertStore::new(&self.dir).load()?.context("the manager has no certificate")?;
+        let node_id = stored.credentials.identity().node_id.parse()?;
+        let managers = vec![RemoteManager { node_id, addr: self.addr.to_string() }];
+        Ok(NodeIdentity { node_id, managers, credentials: stored.credentials, roots: stored.roots })
+    }
+
     /// The address of the cluster port.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
@@ -231,7 +240,7 @@ pub async fn admit_with(addr: SocketAddr, token: &str, roots: &RootBundle) -> Re
     let request = IssueRequest { csr: key.csr_pem()?, token: token.to_owned(), availability: Availability::Active };
     let (issued, _) = manager_requests::issue(&addr.to_string(), roots, &request).await?;
     let credentials = Credentials::new(&issued.certificate, key)?;
-    Ok(NodeIdentity { issued, credentials, roots: roots.clone() })
+    Ok(NodeIdentity { node_id: issued.node_id, managers: issued.managers, credentials, roots: roots.clone() })
 }
 
 /// Returns an unused loopback address. Its port is not ephemeral, so no outgoing connection can take it before the caller listens.

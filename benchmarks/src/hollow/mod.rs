@@ -91,6 +91,14 @@ impl HollowNodes {
         Ok(joined)
     }
 
+    /// Opens the sessions of the managers' own nodes, which are otherwise down.
+    async fn add_manager_nodes(&mut self, managers: &Managers) -> Result<()> {
+        for manager in managers.members() {
+            self.nodes.push(Node::start(manager.load_identity()?, self.count(), NodeKind::Full).await?);
+        }
+        self.wait_for_sessions(None).await
+    }
+
     /// Waits until every node has an open session with a manager other than `except`.
     async fn wait_for_sessions(&self, except: Option<SocketAddr>) -> Result<()> {
         let except = except.map(|addr| addr.to_string());
@@ -131,8 +139,8 @@ impl HollowNodes {
 
 impl Node {
     async fn start(identity: NodeIdentity, number: usize, kind: NodeKind) -> Result<Self> {
-        ensure!(!identity.issued.managers.is_empty(), "the cluster named no manager");
-        let node_id = identity.issued.node_id;
+        ensure!(!identity.managers.is_empty(), "the cluster named no manager");
+        let node_id = identity.node_id;
         let hostname = format!("hollow-{number}");
         let networks: Arc<watch::Sender<NetworkConfig>> = Arc::default();
         let network_config_rx = networks.subscribe();
@@ -150,8 +158,7 @@ impl Node {
         tasks: impl TaskWorker,
         network_config_rx: watch::Receiver<NetworkConfig>,
     ) -> Self {
-        let NodeIdentity { issued, credentials, roots } = identity;
-        let node_id = issued.node_id;
+        let NodeIdentity { node_id, managers, credentials, roots } = identity;
         let description = NodeDescription {
             hostname: hostname.clone(),
             platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
@@ -159,7 +166,7 @@ impl Node {
             ..NodeDescription::default()
         };
         let (roots, roots_seen) = watch::channel(roots);
-        let (managers, managers_seen) = watch::channel(issued.managers);
+        let (managers, managers_seen) = watch::channel(managers);
         let (own, own_seen) = watch::channel(Vec::new());
         let (description, description_seen) = watch::channel(Some(description));
         let state = Arc::new(watch::Sender::new(SessionState::default()));

@@ -178,7 +178,8 @@ async fn measure_feature(
     turn_on: impl AsyncFnOnce(&mut Api) -> Result<()>,
 ) -> Result<ReportCost> {
     let managers = start_managers(&swarm_testkit::bin_dir()?, NodeKind::Full).await?;
-    let hollow = HollowNodes::join(&managers, nodes, NodeKind::Full).await?;
+    let mut hollow = HollowNodes::join(&managers, nodes - managers.members().len(), NodeKind::Full).await?;
+    hollow.add_manager_nodes(&managers).await?;
     let leader = managers.leader().await?;
     let measure_cores = async |period: Duration| {
         let before = ResourceUsage::of(leader.pid())?.cpu;
