@@ -282,6 +282,57 @@ paths:
       summary: List the versions of configs that services run
       x-right: read
       x-served-by: manager
+  /swarm/dns-zones/{id}:
+    delete:
+      description: Serves `swarm route zone rm`.
+      operationId: removeDnsZone
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: Removes it although the record of a challenge may remain.
+        in: query
+        name: force
+        required: false
+        schema:
+          type: boolean
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove a DNS zone
+      x-right: cluster
+      x-served-by: manager
+    post:
+      description: Serves `swarm route zone set`. The leader answers the ACME challenge DNS-01 in it.
+      operationId: storeDnsZone
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/DnsZoneSpec'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/UpdateResponse'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Store or replace a DNS zone
+      x-right: cluster
+      x-served-by: manager
   /swarm/doctor:
     get:
       description: Serves `swarm doctor`. The request needs neither dockerd nor a leader, and a failed check is a finding with status 200. On a manager, the agent adds the findings that the leader collects from all nodes, and waits up to 25 s for them. On a worker, and without a leader, the response covers only this host.
@@ -831,6 +882,41 @@ paths:
       summary: List the routes of the reverse proxy with their certificates and problems
       x-right: read
       x-served-by: manager
+  /swarm/routes/import:
+    post:
+      description: Serves `swarm route import`.
+      operationId: importRoutes
+      parameters:
+      - description: The version of the swarm from which `Proxy` derives.
+        in: query
+        name: version
+        required: false
+        schema:
+          type: integer
+      - description: Returns the plan and stores nothing.
+        in: query
+        name: dry-run
+        required: false
+        schema:
+          type: boolean
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RouteImport'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RouteImportPlan'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Store settings, zones and certificates of the proxy in one write
+      x-right: cluster
+      x-served-by: manager
   /swarm/secret-versions:
     get:
       description: Serves `swarm secret ls`. New data goes to Docker's `POST /secrets/{id}/update`.
@@ -956,6 +1042,28 @@ paths:
         default:
           $ref: '#/components/responses/Error'
       summary: List the revisions of a service
+      x-right: read
+      x-served-by: manager
+  /swarm/services/{id}/obstacles:
+    get:
+      description: Serves each command that waits for a service.
+      operationId: inspectObstacles
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ServiceObstacles'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List what keeps a service from working
       x-right: read
       x-served-by: manager
   /swarm/services/{id}/plan:
@@ -2724,6 +2832,40 @@ components:
       - Names
       - Unplaced
       type: object
+    ComposeProject:
+      description: Lets the manager decide what the binds and the volumes of a file with Compose's meaning become.
+      properties:
+        Folder:
+          description: An absolute path of the client, or empty.
+          type: string
+        FolderInode:
+          minimum: 0
+          type: integer
+        Hostname:
+          description: The folder is on the node that has this host name and this inode.
+          type: string
+        Name:
+          description: The prefix that `docker compose up` gives to the volumes.
+          type: string
+        RelativeBinds:
+          additionalProperties:
+            $ref: '#/components/schemas/RelativeBind'
+          description: By the source in the specs.
+          type: object
+        VolumeKeys:
+          description: The keys of the volumes that are not external and have no `name`.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+      required:
+      - Name
+      - Folder
+      - Hostname
+      - FolderInode
+      - VolumeKeys
+      - RelativeBinds
+      type: object
     ConvertRequest:
       description: A stack file, and everything that it may read.
       properties:
@@ -2818,6 +2960,20 @@ components:
           - certificate
           - token
           type: string
+      type: object
+    DeadSlot:
+      description: A slot that gets no further task until its service changes.
+      properties:
+        IsCanary:
+          type: boolean
+        LastTask:
+          type: string
+        Service:
+          type: string
+      required:
+      - Service
+      - LastTask
+      - IsCanary
       type: object
     DefaultLimits:
       description: The limits of a task whose service sets none. `null` stands for the built-in default.
@@ -3021,6 +3177,78 @@ components:
       - Total
       - Used
       type: object
+    DnsVariables:
+      additionalProperties:
+        type: string
+      description: The credentials of a provider, by the names of Traefik's environment variables. No response has them.
+      type: object
+    DnsZoneSpec:
+      properties:
+        Domains:
+          description: Names and wildcards that get a certificate without a route. One outside of the zone needs a CNAME into it at `_acme-challenge`.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        Provider:
+          enum:
+          - cloudflare
+          - desec
+          - digitalocean
+          - gandiv5
+          - godaddy
+          - hetzner
+          - ovh
+          - porkbun
+          - rfc2136
+          - route53
+          type: string
+        Resolvers:
+          description: The servers that look up CNAMEs and the zone's name servers, as `IP:PORT`. Empty uses those of the leader's host.
+          items:
+            type: string
+          type: array
+        Variables:
+          $ref: '#/components/schemas/DnsVariables'
+      type: object
+    DnsZoneStatus:
+      properties:
+        Domains:
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        Name:
+          type: string
+        Problems:
+          description: The problems of the certificates of `Domains`, and the records that the leader could not remove.
+          items:
+            $ref: '#/components/schemas/Finding'
+          type: array
+        Provider:
+          enum:
+          - cloudflare
+          - desec
+          - digitalocean
+          - gandiv5
+          - godaddy
+          - hetzner
+          - ovh
+          - porkbun
+          - rfc2136
+          - route53
+          type: string
+        Resolvers:
+          items:
+            type: string
+          type: array
+      required:
+      - Name
+      - Provider
+      - Domains
+      - Resolvers
+      - Problems
+      type: object
     DrainMove:
       properties:
         Detail:
@@ -3042,6 +3270,15 @@ components:
       type: object
     DrainPreview:
       properties:
+        MovedSlots:
+          additionalProperties:
+            items:
+              minimum: 0
+              type: integer
+            type: array
+            uniqueItems: true
+          description: The slots that the current drain or the move of a volume has taken from the node, by the name of their service.
+          type: object
         Rows:
           items:
             $ref: '#/components/schemas/DrainMove'
@@ -3059,6 +3296,7 @@ components:
       - Total
       - Rows
       - Warnings
+      - MovedSlots
       type: object
     DrainWarning:
       description: Something that a drain leaves on its node or deletes.
@@ -3967,6 +4205,32 @@ components:
       - TaskID
       - SuggestsRollback
       type: object
+    ProjectFile:
+      properties:
+        Data:
+          description: Null for an empty folder.
+          type:
+          - string
+          - 'null'
+        Gid:
+          minimum: 0
+          type: integer
+        Mode:
+          minimum: 0
+          type: integer
+        Path:
+          description: Relative to the source of the bind. Empty for the source itself.
+          type: string
+        Uid:
+          minimum: 0
+          type: integer
+      required:
+      - Path
+      - Data
+      - Mode
+      - Uid
+      - Gid
+      type: object
     QueryResult:
       oneOf:
       - additionalProperties: false
@@ -4070,6 +4334,26 @@ components:
       - UpdatedAt
       - Error
       type: object
+    RelativeBind:
+      properties:
+        Files:
+          description: Empty for a missing or empty folder.
+          items:
+            $ref: '#/components/schemas/ProjectFile'
+          type: array
+        Obstacle:
+          description: Why the client could not send the files.
+          type:
+          - string
+          - 'null'
+        Path:
+          description: Leads from the project's folder to the source, such as `./data`.
+          type: string
+      required:
+      - Path
+      - Files
+      - Obstacle
+      type: object
     Revision:
       description: An entry in the history of a stack or a service.
       properties:
@@ -4143,11 +4427,53 @@ components:
       - Cluster
       - Allow
       type: object
+    RouteImport:
+      description: The part of Traefik's configuration that the cluster takes over.
+      properties:
+        AcmeCertificates:
+          additionalProperties:
+            type: string
+          description: Chains with their keys, PEM in Base64, by a name for messages. The leader renews them by ACME.
+          type: object
+        Proxy:
+          description: Replaces `Proxy` in the spec of the swarm.
+        Secrets:
+          additionalProperties:
+            type: string
+          description: Chains with their keys, PEM in Base64, by the name of the secret that stores each.
+          type: object
+        Zones:
+          additionalProperties:
+            $ref: '#/components/schemas/DnsZoneSpec'
+          type: object
+      type: object
+    RouteImportPlan:
+      description: No text has a key, a token or a password hash.
+      properties:
+        Changes:
+          description: The certificates, secrets and zones that differ from the stored ones.
+          items:
+            type: string
+          type: array
+        Warnings:
+          description: The unusable parts of the request, and the new problems of routes.
+          items:
+            type: string
+          type: array
+      required:
+      - Changes
+      - Warnings
+      type: object
     RouteList:
       properties:
         CACert:
           description: The root of the cluster's CA for routes, PEM. Empty until the proxy has been on.
           type: string
+        DNSZones:
+          description: The zones for the challenge DNS-01. Only an admin of the cluster sees them.
+          items:
+            $ref: '#/components/schemas/DnsZoneStatus'
+          type: array
         Enabled:
           description: While the proxy is off, there are no routes.
           type: boolean
@@ -4159,11 +4485,16 @@ components:
       - Enabled
       - CACert
       - Routes
+      - DNSZones
       type: object
     RoutePage:
       properties:
         CACert:
           type: string
+        DNSZones:
+          items:
+            $ref: '#/components/schemas/DnsZoneStatus'
+          type: array
         Enabled:
           type: boolean
         Rows:
@@ -4179,6 +4510,7 @@ components:
       - Rows
       - Enabled
       - CACert
+      - DNSZones
       type: object
     RouteRow:
       description: A route, or a service whose labels have problems and define no route.
@@ -4586,6 +4918,28 @@ components:
       - Networks
       - Secrets
       - Configs
+      type: object
+    ServiceObstacles:
+      properties:
+        DeadSlots:
+          description: For a sidecar, this includes the slots of its primary.
+          items:
+            $ref: '#/components/schemas/DeadSlot'
+          type: array
+        Dependencies:
+          description: The direct and indirect dependencies without a working task.
+          items:
+            $ref: '#/components/schemas/UnmetDependency'
+          type: array
+        RejectedPayloads:
+          description: The ids of the secrets and configs whose current version a rollback has rejected.
+          items:
+            type: string
+          type: array
+      required:
+      - DeadSlots
+      - Dependencies
+      - RejectedPayloads
       type: object
     ServiceProgress:
       properties:
@@ -5153,6 +5507,11 @@ components:
             description: The body of Docker's `POST /networks/create`.
             type: object
           type: array
+        Project:
+          anyOf:
+          - $ref: '#/components/schemas/ComposeProject'
+          - type: 'null'
+          description: With it, the manager searches the nodes for the data of the mounts, and adapts the services.
         Secrets:
           items:
             description: Docker's `SecretSpec` or `ConfigSpec`.
@@ -5171,6 +5530,9 @@ components:
     StackStatus:
       description: An entry of `GET /swarm/stacks`.
       properties:
+        Compose:
+          description: Whether the last deployment had `--compose`. The next one then has it by default.
+          type: boolean
         Name:
           type: string
         Policy:
@@ -5669,6 +6031,18 @@ components:
       - Since
       - HasContainer
       - Usage
+      type: object
+    UnmetDependency:
+      properties:
+        IsStarting:
+          description: Whether the dependency may still start without an operator.
+          type: boolean
+        Message:
+          description: Names both services, and gives advice.
+          type: string
+      required:
+      - Message
+      - IsStarting
       type: object
     UpdateProgress:
       properties:
