@@ -53,9 +53,24 @@ fn with_full_usage(command: Command, path: &str) -> Command {
     })
 }
 
+/// Gives a command the flags of its subcommands. For fish, `clap_complete` 4.6 omits the flags of the third level.
+fn with_nested_flags(mut command: Command) -> Command {
+    for flag in Vec::from_iter(command.get_subcommands().flat_map(Command::get_arguments).cloned()) {
+        let is_present = command.get_arguments().any(|own| own.get_id() == flag.get_id() || own.get_long() == flag.get_long());
+        if flag.get_long().is_some() && !is_present {
+            command = command.arg(flag.short(None));
+        }
+    }
+    command
+}
+
 fn script(shell: Shell, tree: &mut Command) -> String {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut with_possible_values(tree.clone()), "swarm", &mut script);
+    let mut tree = with_possible_values(tree.clone());
+    if shell == Shell::Fish {
+        tree = tree.mut_subcommands(|group| group.mut_subcommands(with_nested_flags));
+    }
+    clap_complete::generate(shell, &mut tree, "swarm", &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }
 
