@@ -17,14 +17,14 @@ mod sources;
 pub use inventory::{Surveys, survey_request};
 
 use inventory::Inventory;
-use mounts::{mounts_of, source_of};
+use mounts::{creates_source, mounts_of, source_of, stack_mounts};
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_state::Change;
 use swarm_types::{
-    ServiceSpec,
+    Mount, ServiceSpec,
     autoscale::AUTOSCALE_LABEL,
-    claims::DataClaim,
+    claims::{DataClaim, Storage},
     deploy::{COMPOSE_LABEL, StackSpec},
     sidecar::primary_name,
     volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label},
@@ -53,8 +53,23 @@ pub fn plan_project(view: &View, stack: &str, spec: &mut StackSpec, surveys: &Su
     if plan.errors.is_empty() {
         make_sticky(spec);
         homes::choose_homes(&inventory, spec, &mut plan);
+        plan.notes.extend(stack_mounts(spec).filter_map(|(service, mount)| describe_difference(service, mount)));
     }
     plan
+}
+
+/// Says how a mount still differs from that of Compose.
+fn describe_difference(service: &ServiceSpec, mount: &Mount) -> Option<String> {
+    let Mount { source, target, .. } = mount;
+    let may_be_runtime_folder = (source.starts_with("/run/") || source.starts_with("/var/run/")) && !source.ends_with(".sock");
+    let difference = match Storage::of(mount) {
+        Some(Storage::Anonymous) => format!("the anonymous volume at {target} ends with its task; give it a name to keep its data"),
+        None if may_be_runtime_folder && !creates_source(mount) => {
+            format!("the bind {source} chooses no node, and is created only with `create_host_path: true`")
+        }
+        _ => return None,
+    };
+    Some(format!("service {}: {difference}", service.name))
 }
 
 /// The labels of the file win.
