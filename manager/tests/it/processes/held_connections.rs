@@ -43,10 +43,22 @@ async fn connect_tcp(addr: &str, host: u8) -> Option<TcpStream> {
     socket.connect(addr.parse().unwrap()).await.ok()
 }
 
+type RequestSender = http2::SendRequest<StreamBody<stream::BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
+
+/// Opens one connection from each host. Beside a flood, a handshake of this process could outlast the manager's time limit.
+async fn connect_all(addr: &str, tls: &Arc<ClientConfig>, hosts: &[u8]) -> Vec<RequestSender> {
+    let mut senders = Vec::new();
+    for host in hosts {
+        let stream = connect(addr, tls, *host).await.expect("a few connections are taken");
+        let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+        tokio::spawn(connection);
+        senders.push(sender);
+    }
+    senders
+}
+
 /// Sends the first `bytes` of several requests and never finishes them. Counts the bytes that the manager accepts.
-async fn begin_requests(stream: TlsStream<TcpStream>, path: &str, requests: usize, bytes: usize, accepted: &Arc<AtomicU64>) {
-    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
-    tokio::spawn(connection);
+fn begin_requests(sender: &RequestSender, path: &str, requests: usize, bytes: usize, accepted: &Arc<AtomicU64>) {
     for _ in 0..requests {
         let accepted = Arc::clone(accepted);
         let chunk = move |_| {
@@ -89,9 +101,8 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
 
     let before = manager.memory().0;
     let accepted = Arc::default();
-    for host in 1..=6 {
-        let stream = connect(&manager.addr, &anonymous, host).await.expect("a few connections are taken");
-        begin_requests(stream, paths::CA_ISSUE, 1000, 64 << 10, &accepted).await;
+    for sender in connect_all(&manager.addr, &anonymous, &[1, 2, 3, 4, 5, 6]).await {
+        begin_requests(&sender, paths::CA_ISSUE, 1000, 64 << 10, &accepted);
     }
     assert!(growth(manager, before, &accepted) < MEMORY_BYTES_MAX);
 
@@ -101,11 +112,9 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     let worker = Arc::new(swarm_pki::client_config(Arc::new(LiveIdentity::new(worker)), &roots));
     let before = manager.memory().0;
     let accepted = Arc::default();
-    let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
-    begin_requests(stream, paths::NETWORKS_ATTACH, 20, 60 << 20, &accepted).await;
-    for _ in 0..3 {
-        let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
-        begin_requests(stream, paths::NETWORKS_ATTACH, 60, NODE_MESSAGE_BYTES_MAX, &accepted).await;
+    for (index, sender) in connect_all(&manager.addr, &worker, &[7; 4]).await.iter().enumerate() {
+        let (requests, bytes) = if index == 0 { (20, 60 << 20) } else { (60, NODE_MESSAGE_BYTES_MAX) };
+        begin_requests(sender, paths::NETWORKS_ATTACH, requests, bytes, &accepted);
     }
     assert!(growth(manager, before, &accepted) < MEMORY_BYTES_MAX);
 
