@@ -230,11 +230,11 @@ async fn tasks_of_a_removed_service_are_deleted_on_a_full_disk() {
         create("removed", 1);
         let task = until("its task is there", || manager.request("GET", "/tasks", None).1[0]["ID"].as_str().map(str::to_owned));
         fill(&mount, 44 << 20);
-        create("large", 100_000);
-        // The disk is down to the part of the reserve that is for removals, long before the planner has stored all tasks.
+        create("large", 400_000);
+        // These tasks never fit. The ballast only shortens the way to the part of the reserve that is for removals.
         let free = nix::sys::statvfs::statvfs(&mount).map(|disk| disk.blocks_available() * disk.fragment_size()).unwrap();
         let ballast = File::create(mount.join("ballast")).unwrap();
-        nix::fcntl::posix_fallocate(&ballast, 0, (free - (23 << 20)).try_into().unwrap()).unwrap();
+        nix::fcntl::posix_fallocate(&ballast, 0, free.saturating_sub(23 << 20).max(1).try_into().unwrap()).unwrap();
         until("the planner has no space", || manager.printed().contains("a pass of the leader has failed").then_some(()));
         assert_eq!(manager.request("DELETE", "/services/removed", None).0, 200);
         until("its task is gone", || (manager.request("GET", &format!("/tasks/{task}"), None).0 == 404).then_some(()));
