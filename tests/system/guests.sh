@@ -33,7 +33,7 @@ prepare_first_steps() {
 	mkdir -p "$work/project"
 	printf 'FROM shop\nCOPY Dockerfile /www/\n' >"$work/project/Dockerfile"
 	echo 'services: {app: {build: ., environment: {EDITED: "no"}}}' >"$work/project/compose.yml"
-	echo '{version: "3.8", services: {app: {image: "myimage:1"}}}' >"$work/project/shop.yml"
+	echo '{version: "3.8", services: {app: {image: "myimage:1"}}}' >"$work/project/blog.yml"
 	# No guest reaches Let's Encrypt.
 	printf 'resolve shop.example.com:443:192.0.2.1\ninsecure\nfail\n' >"$work/.curlrc"
 }
@@ -45,7 +45,7 @@ run_first_steps() {
 		sed 's/^\(.*\) # after an edit.*/sed -i s,no,yes, compose.yml; \1 || [ $? -eq 2 ]/' >"$work/first_steps.sh"
 	laptop env --chdir "$work/project" sh -ex "$work/first_steps.sh" </dev/null || fail "a step of the README"
 	# The image of a deployer usually comes from a registry.
-	on 1 'swarm stack grant shop --image myimage'
+	on 1 'swarm stack grant blog --image myimage'
 	expect "all services run" is_converged
 }
 
@@ -60,7 +60,7 @@ check_power_cut() {
 	echo "that took $(($(date +%s) - started)) s"
 	expect "all services run" is_converged
 	# The update of the stack may have been under way.
-	repeated=$(list_containers | comm -13 "$work/before" - | grep -v shop_app | cut -d . -f 1,2 | uniq -d)
+	repeated=$(list_containers | comm -13 "$work/before" - | grep -v -e shop_app -e blog_app | cut -d . -f 1,2 | uniq -d)
 	[ ! "$repeated" ] || fail "these slots have started twice: $repeated"
 }
 
@@ -72,7 +72,7 @@ check_dead_manager() {
 
 # No other manager can take over in the remaining checks, and the guest has a whole core.
 keep_one_guest() {
-	on 1 'swarm service rm web shop_app; swarm service scale --detach shop=1'
+	on 1 'swarm service rm web shop_app blog_app; swarm service scale --detach shop=1'
 	for other in 3 2; do
 		expect "h$other is a worker" on 1 "swarm node demote h$other; swarm node ls --format '{{.Hostname}}{{.ManagerStatus}}' | grep -x h$other"
 		pkill -KILL --pidfile "$work/h$other/pid"
