@@ -45,6 +45,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-proxy", &["swarm-types", "swarm-metrics", "swarm-protocol", "swarm-routing"]),
     ("swarm-dataplane", &["swarm-files", "swarm-types"]),
     ("swarm-volumes", &["swarm-types", "swarm-files"]),
+    ("swarm-backup", &["swarm-types", "swarm-files", "swarm-volumes"]),
     ("swarm-client", &["swarm-types", "swarm-engine-api"]),
     ("swarm-hosts", &["swarm-types", "swarm-engine-api", "swarm-client"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
