@@ -50,6 +50,8 @@ pub(super) struct Inventory<'a> {
     /// The services of the stack, by name.
     pub(super) deployed: BTreeMap<&'a str, &'a ServiceSpec>,
     pub(super) compose_mounts: Vec<(NodeId, &'a ComposeMount)>,
+    /// The keys of the volumes that `docker compose down` has left, by their names.
+    pub(super) unused_volumes: BTreeMap<&'a String, &'a String>,
     /// The node that has the client's folder. It may be silent.
     pub(super) project_node: Option<NodeId>,
     pub(super) silent: BTreeMap<NodeId, &'a str>,
@@ -80,6 +82,7 @@ impl<'a> Inventory<'a> {
             project,
             deployed: deployed.map(|spec| (spec.name.as_str(), spec)).collect(),
             compose_mounts: Vec::new(),
+            unused_volumes: BTreeMap::new(),
             project_node: None,
             silent: BTreeMap::new(),
             contents: BTreeMap::new(),
@@ -115,6 +118,7 @@ impl<'a> Inventory<'a> {
         }
         let mounts = survey.mounts.iter().filter(|mount| self.contents.contains_key(&*mount.source));
         self.compose_mounts.extend(mounts.take(ITEMS_MAX).map(|mount| (node, mount)));
+        self.unused_volumes.extend(survey.unused_volumes.iter().take(ITEMS_MAX));
     }
 
     /// A template has no single source.

@@ -64,7 +64,7 @@ impl<'a> FileSource<'a> {
         existing.extend(Some(self.name).filter(|name| inventory.has_data(name)));
         let chosen = match if is_deployed { Some(self.name) } else { self.find_deployed(&is_similar) } {
             Some(deployed) => deployed,
-            None => self.choose_existing(&existing, &is_similar)?.unwrap_or(self.name),
+            None => self.choose_existing(&existing, &is_similar)?.map_or_else(|| self.choose_new_volume(key), Ok)?,
         };
         if chosen != self.name {
             notes.push(format!("volume {key}: uses the existing volume {chosen}"));
@@ -81,6 +81,23 @@ impl<'a> FileSource<'a> {
         let unused = existing.iter().filter(|name| **name != chosen);
         notes.extend(unused.map(|name| format!("volume {key}: stays {chosen}, although {name} has data too; `name` selects that one")));
         Ok(chosen.to_owned())
+    }
+
+    /// Without its containers, nothing tells whether a project with another name came from this file. So the operator decides.
+    fn choose_new_volume(&self, key: &str) -> Result<&'a str, String> {
+        let inventory = self.inventory;
+        let mut names = inventory.unused_volumes.iter().filter(|(_, own)| own.as_str() == key).map(|(name, _)| name.as_str());
+        let left = names.find_map(|name| {
+            let project = name.strip_suffix(key)?.strip_suffix('_')?;
+            (inventory.has_data(name) && self.is_free(name) && !inventory.is_of_other_stack(name)).then_some(project)
+        });
+        left.map_or(Ok(self.name), |project| {
+            Err(format!(
+                "the Compose project {project} has left data in {project}_{key}; use it with COMPOSE_PROJECT_NAME={project}, \
+                 or start empty with `name: {}` in the file",
+                self.name
+            ))
+        })
     }
 
     /// Returns the note for the plan. `volume_paths` are the earlier sources that have become volumes.

@@ -27,7 +27,7 @@ impl Fixture {
             let stored = swarm_fixtures::ready_node(node(number), &format!("n{number}"), Timestamp::default());
             fixture.apply(vec![Change::create(Object::Node(Arc::new(stored)))]);
             let sources = sources.iter().filter(|it| it.0 == number).map(|it| (it.1.to_owned(), SourceContent::Filled)).collect();
-            fixture.surveys.insert(node(number), Ok(NodeSurvey { folder_inode: Some(0), sources, mounts: Vec::new() }));
+            fixture.surveys.insert(node(number), Ok(NodeSurvey { folder_inode: Some(0), sources, ..Default::default() }));
         }
         fixture
     }
@@ -130,6 +130,23 @@ fn the_containers_of_compose_lead_to_their_data() {
         fixture.survey(3).mounts.clear();
         assert_eq!(fixture.expect(LAPTOP, file, source), first);
     }
+}
+
+#[test]
+fn no_volume_starts_empty_beside_that_of_a_removed_project() {
+    let mut fixture = Fixture::with_data(&[(3, "prod_data")]);
+    let deployed = fixture.expect("n1", "data", "");
+    fixture.survey(3).unused_volumes.insert("prod_data".into(), "data".into());
+    fixture.expect("n1", "data", "error COMPOSE_PROJECT_NAME=prod");
+    fixture.expect("n1", "cache", "");
+    fixture.folder = "/prod";
+    fixture.expect("n1", "data", "uses the existing volume prod_data");
+    fixture.folder = "/app";
+    fixture.view.principal.rights.role = UserRole::Deployer;
+    fixture.expect("n1", "data", "no node was searched");
+    fixture.view.principal = Principal::local();
+    fixture.store(&deployed);
+    fixture.expect("n1", "data", "");
 }
 
 #[test]

@@ -68,9 +68,11 @@ pub struct SurveyRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSurvey {
     pub folder_inode: Option<u64>,
-    /// Covers the sources of the request and of `mounts`, and omits the missing ones.
+    /// Covers the sources of the request, of `mounts` and of `unused_volumes`, and omits the missing ones.
     pub sources: BTreeMap<String, SourceContent>,
     pub mounts: Vec<ComposeMount>,
+    /// The volumes of any Compose project that no container mounts, each with its key in the file.
+    pub unused_volumes: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

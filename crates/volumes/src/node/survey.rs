@@ -3,6 +3,7 @@
 use super::Engine;
 use crate::{error::Result, messages::check_name};
 use std::{
+    collections::BTreeMap,
     fs,
     io::{self, ErrorKind},
     os::unix::fs::MetadataExt as _,
@@ -17,14 +18,23 @@ pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Re
     let mut survey = NodeSurvey {
         folder_inode: find_metadata(Path::new(&request.folder))?.map(|folder| folder.ino()),
         mounts: engine.list_compose_mounts(request)?,
+        unused_volumes: list_unused_volumes(engine, request)?,
         ..NodeSurvey::default()
     };
-    for source in request.sources.iter().chain(survey.mounts.iter().map(|mount| &mount.source)) {
+    for source in request.sources.iter().chain(survey.mounts.iter().map(|mount| &mount.source)).chain(survey.unused_volumes.keys()) {
         let content =
             if is_bind_path(source) { observe_path(Path::new(source), request.follows_links)? } else { observe_volume(engine, source)? };
         survey.sources.extend(content.map(|content| (source.clone(), content)));
     }
     Ok(survey)
+}
+
+/// `docker compose down` removes the containers, and leaves the label of each volume. Omits the keys that the file lacks.
+fn list_unused_volumes(engine: &dyn Engine, request: &SurveyRequest) -> Result<BTreeMap<String, String>> {
+    const KEY_LABEL: &str = "com.docker.compose.volume";
+    let volumes = engine.list_volumes(&format!(r#"{{"dangling":["true"],"label":["{KEY_LABEL}"]}}"#))?;
+    let keyed = volumes.into_iter().filter_map(|volume| Some((volume.name, volume.labels?.remove(KEY_LABEL)?)));
+    Ok(keyed.filter(|(_, key)| request.sources.iter().any(|source| source.ends_with(key))).collect())
 }
 
 fn observe_volume(engine: &dyn Engine, name: &str) -> Result<Option<SourceContent>> {
