@@ -95,12 +95,18 @@ fn bind(context: &StackContext<'_>, node: &Node<'_>, mount: Mount) -> Result<Mou
     let bind_options = options.transpose()?.flatten();
     let mut mount = Mount { source: context.project.host_path(&mount.source, context.load_options), bind_options, ..mount };
     // A folder in the place of a socket, a device or a file of the system would damage the host.
-    let may_be_folder = Storage::of(&mount) == Some(Storage::Bind);
+    let may_be_folder = Storage::of(&mount) == Some(Storage::Bind) || is_runtime_folder(&mount.source);
     let option = node.get("bind").and_then(|bind| bind.get("create_host_path"));
     if context.is_compose() && option.map_or(Ok(may_be_folder), |option| option.boolean())? {
         mount.bind_options.get_or_insert_default().create_mountpoint = true;
     }
     Ok(mount)
+}
+
+/// No survey can tell, because a boot empties `/run`. The name of a socket or a file there has a dot or says "sock".
+fn is_runtime_folder(source: &str) -> bool {
+    let name = source.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    (source.starts_with("/run/") || source.starts_with("/var/run/")) && !name.contains('.') && !name.contains("sock")
 }
 
 fn volume(context: &StackContext<'_>, key: &str, node: &Node<'_>, mut mount: Mount) -> Result<Mount> {

@@ -64,7 +64,10 @@ fn describe_difference(service: &ServiceSpec, mount: &Mount) -> Option<String> {
     let may_be_runtime_folder = (source.starts_with("/run/") || source.starts_with("/var/run/")) && !source.ends_with(".sock");
     let difference = match Storage::of(mount) {
         Some(Storage::Anonymous) => format!("the anonymous volume at {target} ends with its task; give it a name to keep its data"),
-        None if may_be_runtime_folder && !creates_source(mount) => {
+        None if may_be_runtime_folder && creates_source(mount) => {
+            format!("the bind {source} chooses no node, and is created on the node of each task")
+        }
+        None if may_be_runtime_folder => {
             format!("the bind {source} chooses no node, and is created only with `create_host_path: true`")
         }
         _ => return None,

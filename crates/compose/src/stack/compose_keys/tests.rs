@@ -22,6 +22,7 @@ fn file(keys: &str) -> String {
 fn each_key_has_its_effect_and_no_warning() {
     const RESTART: &str = "/TaskTemplate/RestartPolicy/Condition";
     const TMPFS: &str = "/TaskTemplate/ContainerSpec/Mounts/0/TmpfsOptions";
+    const CREATES: &str = "/TaskTemplate/ContainerSpec/Mounts/0/BindOptions/CreateMountpoint";
     const PORT: &str = "/Labels/traefik.http.services.s_a.loadbalancer.server.port";
     for (keys, pointer, expected) in [
         ("ports: ['127.0.0.1:1:2', '[::1]::3/udp']", "/Labels/swarm.publish", json!("127.0.0.1:1:2/tcp,[::1]:0:3/udp")),
@@ -36,6 +37,9 @@ fn each_key_has_its_effect_and_no_warning() {
         ("container_name: my.app", "/TaskTemplate/Networks/0/Aliases", json!(["a", "my.app"])),
         ("tmpfs: '/t:rw,noexec,size=1k,mode=700,uid=7'", TMPFS, json!({"SizeBytes": 1024, "Mode": 0o700, "Options": [["uid", "7"]]})),
         ("volumes: [{type: tmpfs, target: /t, tmpfs: {mode: 0700}}]", TMPFS, json!({"Mode": 0o700})),
+        ("volumes: ['/run/postgresql:/a']", CREATES, json!(true)),
+        ("volumes: ['/var/run/docker.sock:/a']", CREATES, Value::Null),
+        ("volumes: ['/run/dbus/system_bus_socket:/a']", CREATES, Value::Null),
         ("shm_size: 1gb", TMPFS, json!({"SizeBytes": 1 << 30, "Mode": 0o1777})),
         ("security_opt: ['no-new-privileges:true']", "/TaskTemplate/ContainerSpec/Privileges/NoNewPrivileges", json!(true)),
         ("labels: [traefik.http.routers.r.rule=x], expose: [81, 53/udp], ports: ['127.0.0.1:1:81']", PORT, json!("81")),
