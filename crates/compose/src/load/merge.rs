@@ -17,27 +17,32 @@ pub(super) enum MergeRules<'a> {
 }
 
 impl MergeRules<'_> {
-    /// Merges `over` into `base`. `path` holds the keys from the root to `base`.
-    pub(super) fn merge(self, path: &[&str], base: &mut Mapping, over: Mapping) {
+    /// Merges `over` into `base`. `path` holds the keys from the root to `base`. `differences` gets those from Compose.
+    pub(super) fn merge(self, path: &[&str], base: &mut Mapping, over: Mapping, differences: &mut Vec<String>) {
         for (key, value) in over {
             match base.get_mut(&key) {
-                Some(existing) => self.merge_value(&[path, &[scalar(&key).unwrap_or_default().as_str()]].concat(), existing, value),
+                Some(existing) => {
+                    self.merge_value(&[path, &[scalar(&key).unwrap_or_default().as_str()]].concat(), existing, value, differences)
+                }
                 None => drop(base.insert(key, value)),
             }
         }
     }
 
-    fn merge_value(self, path: &[&str], base: &mut Value, over: Value) {
+    fn merge_value(self, path: &[&str], base: &mut Value, over: Value, differences: &mut Vec<String>) {
         if self.is_replaced(path, base, &over) {
             *base = over;
             return;
         }
         match (base, over) {
-            (Value::Mapping(base), Value::Mapping(over)) => self.merge(path, base, over),
+            (Value::Mapping(base), Value::Mapping(over)) => self.merge(path, base, over, differences),
             (Value::Sequence(base), Value::Sequence(over)) => {
                 for item in over {
                     match base.iter_mut().find(|existing| self.is_same_item(path, existing, &item)) {
-                        Some(existing) => *existing = item,
+                        Some(existing) => {
+                            differences.extend(describe_replaced_port(path, existing, &item));
+                            *existing = item;
+                        }
                         None => base.push(item),
                     }
                 }
@@ -82,6 +87,13 @@ impl MergeRules<'_> {
         };
         identity(one) == identity(other)
     }
+}
+
+fn describe_replaced_port(path: &[&str], old: &Value, new: &Value) -> Option<String> {
+    let ["services", service, "ports"] = path else { return None };
+    let address = |port: &Value| scalar(&port["host_ip"]).filter(|address| address != "0.0.0.0");
+    (scalar(&old["target"]) != scalar(&new["target"]) || address(old) != address(new))
+        .then(|| format!("services.{service}.ports: a later port replaces one with the same published number; Compose keeps both"))
 }
 
 /// A swarm publishes a number only once for each protocol. The target identifies a dynamic port.

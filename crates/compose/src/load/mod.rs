@@ -125,7 +125,7 @@ impl ProjectLoader<'_> {
             }
             let base = Value::from(tree.clone());
             apply_resets(&mut tree, &over.resets);
-            MergeRules::DockerStack { variables: options.variables }.merge(&[], &mut tree, over.tree.clone());
+            MergeRules::DockerStack { variables: options.variables }.merge(&[], &mut tree, over.tree.clone(), &mut Vec::new());
             let step = MergeStep { base: &base, over: &over.tree.clone().into(), resets: &over.resets, merged: &tree.clone().into() };
             step.find_differences(&[], &mut self.warnings.differences);
             if tree != of_compose {
@@ -188,6 +188,7 @@ impl ProjectLoader<'_> {
             let over = loader.load_file(&Source { dir: first.dir.clone(), ..open(source, path, options)? }, visited)?;
             tree = loader.merge(&[], tree, over.tree, &over.resets)?;
         }
+        loader.warnings.messages.extend(service_variables::describe_included_values(&mut tree, &scope, self.scope));
         loader.inherit_variables(&mut tree)?;
         PathPrefix::of_dir(dir, options.interpolate).rebase_project(&mut tree);
         Ok(tree)
@@ -256,10 +257,14 @@ impl ProjectLoader<'_> {
         self.merge(&["services", name], base, service, &document.resets["services"][name])
     }
 
-    fn merge(&self, path: &[&str], mut base: Mapping, over: Mapping, resets: &Value) -> Result<Mapping> {
+    fn merge(&mut self, path: &[&str], mut base: Mapping, over: Mapping, resets: &Value) -> Result<Mapping> {
         self.scope.options.budget.charge(|| merge_cost(base.values().chain(over.values())))?;
         apply_resets(&mut base, resets);
-        MergeRules::Compose.merge(path, &mut base, over);
+        let mut differences = Vec::new();
+        MergeRules::Compose.merge(path, &mut base, over, &mut differences);
+        if self.scope.is_compose() {
+            self.warnings.messages.extend(differences);
+        }
         Ok(base)
     }
 

@@ -22,6 +22,18 @@ pub(super) fn fill_bare_keys(tree: &mut Mapping, scope: &VariableScope<'_>) {
     }
 }
 
+/// Names the bare keys whose value only the `.env` of an included file has. Compose 5.5 leaves most of them unset.
+pub(super) fn describe_included_values(tree: &mut Mapping, scope: &VariableScope<'_>, parent: &VariableScope<'_>) -> Vec<String> {
+    let describe = |(name, service): (&Value, &mut Value)| {
+        let pairs = [&service["environment"], &service["build"]["args"]].into_iter().filter_map(Value::as_mapping).flatten();
+        let bare = pairs.filter(|(_, value)| value.is_null()).filter_map(|(key, _)| key.as_str());
+        let keys = Vec::from_iter(bare.filter(|key| parent.lookup(key).is_none() && scope.lookup(key).is_some())).join(", ");
+        let name = scalar(name).filter(|_| !keys.is_empty())?;
+        Some(format!("services.{name}: the included .env fills {keys}; Compose does that only for a list under environment"))
+    };
+    services(tree).filter(|_| scope.is_compose() && scope.options.interpolate).filter_map(describe).collect()
+}
+
 /// Moves the variables of each `env_file` to `environment`. Without `--compose`, it only reports the files that would differ.
 pub(super) fn inline_env_files(tree: &mut Mapping, dir: &Path, scope: &VariableScope<'_>, warnings: &mut LoadWarnings) -> Result<()> {
     for (name, service) in services(tree).filter(|(_, service)| scope.options.interpolate && !service["env_file"].is_null()) {

@@ -20,6 +20,11 @@ pub(super) fn describe_project(context: &StackContext<'_>, services: &[StackServ
     let folder = clean_path(&context.project.dir);
     let name = context.project.name.clone().unwrap_or_default();
     let mut project = ComposeProject { name, folder: folder.display().to_string(), ..ComposeProject::default() };
+    for (key, service) in context.section("services") {
+        if service.value["restart"].is_null() && service.value["deploy"]["restart_policy"].is_null() {
+            project.without_restart.insert(context.scoped_name(key));
+        }
+    }
     for volumes in context.section("services").values().filter_map(|service| service.get("volumes")) {
         for mount in volumes.items()? {
             let Some((kind, source)) = mount.get("type").zip(mount.get("source")) else { continue };

@@ -25,7 +25,7 @@ use swarm_types::{
     Mount, ServiceSpec,
     autoscale::AUTOSCALE_LABEL,
     claims::{DataClaim, Storage},
-    deploy::{COMPOSE_LABEL, StackSpec},
+    deploy::{COMPOSE_LABEL, ComposeProject, StackSpec},
     sidecar::primary_name,
     volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label},
 };
@@ -54,8 +54,15 @@ pub fn plan_project(view: &View, stack: &str, spec: &mut StackSpec, surveys: &Su
         make_sticky(spec);
         homes::choose_homes(&inventory, spec, &mut plan);
         plan.notes.extend(stack_mounts(spec).filter_map(|(service, mount)| describe_difference(service, mount)));
+        plan.notes.extend(describe_restarts(&project, spec));
     }
     plan
+}
+
+fn describe_restarts(project: &ComposeProject, stack: &StackSpec) -> Option<String> {
+    let specs = stack.services.iter().map(|it| &it.spec).filter(|it| !it.mode.is_job() && project.without_restart.contains(&it.name));
+    let names = Vec::from_iter(specs.map(|spec| spec.name.as_str())).join(", ");
+    (!names.is_empty()).then(|| format!("{names}: unlike in Compose, a failed task is replaced; `restart: \"no\"` prevents that"))
 }
 
 /// Says how a mount still differs from that of Compose.

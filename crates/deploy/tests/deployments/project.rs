@@ -195,12 +195,14 @@ fn the_options_of_a_volume_count() {
 }
 
 #[test]
-fn the_plan_names_the_mounts_that_differ_from_compose() {
+fn the_plan_names_what_differs_from_compose() {
     let fixture = Fixture::with_data(&[]);
     let mut stack = fixture.parse("n1", "data");
     let mounts = json!([{"Type": "volume", "Target": "/cache"}, {"Type": "bind", "Source": "/run/db", "Target": "/db"}]);
     stack.services[0].spec.task_template.container_spec.as_mut().unwrap().mounts = serde_json::from_value(mounts).unwrap();
+    stack.project.as_mut().unwrap().without_restart.insert("shop_s0".into());
     let notes = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes.concat();
+    assert!(notes.contains("shop_s0: unlike in Compose, a failed task is replaced"), "{notes}");
     assert!(notes.contains("/cache ends with its task") && notes.contains("/run/db chooses no node"), "{notes}");
 }
 

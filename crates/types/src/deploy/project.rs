@@ -20,6 +20,8 @@ pub struct ComposeProject {
     pub folder_inode: u64,
     /// The keys of the volumes that are not external and have no `name`.
     pub volume_keys: BTreeSet<String>,
+    /// The services for which the file has no restart policy.
+    pub without_restart: BTreeSet<String>,
     /// By the source in the specs.
     pub relative_binds: BTreeMap<String, RelativeBind>,
 }

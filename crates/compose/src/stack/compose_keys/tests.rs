@@ -5,7 +5,13 @@ fn convert(dialect: Dialect, text: &str) -> Result<Stack, String> {
     let options = LoadOptions {
         dialect,
         variables: &|_| None,
-        read: &|_| Ok(Vec::new()),
+        read: &|path| {
+            Ok(match path.to_str() {
+                Some("/app/s/c.yml") => "services: {a: {image: x, environment: {A: }}}".into(),
+                Some("/app/s/.env") => "A=1".into(),
+                _ => Vec::new(),
+            })
+        },
         interpolate: true,
         profiles: &[],
         budget: Default::default(),
@@ -61,6 +67,8 @@ fn a_remaining_difference_is_a_warning_or_an_error() {
     let with_option =
         |option: &str| format!("{}\nnetworks: {{default: {{driver_opts: {{com.docker.network.bridge.{option}}}}}}}", file("init: true"));
     for (text, expected) in [
+        ("include: [s/c.yml]".into(), "the included .env fills A"),
+        ("services: {a: {image: x, ports: ['1:2']}, b: {extends: a, ports: ['1:3']}}".into(), "Compose keeps both"),
         (file("ports: ['127.0.0.1:1:2', '3:4']"), "only on the node of each task"),
         (file("network_mode: host, ports: ['3:4']"), "Ignoring services.a.ports"),
         (file("network_mode: host, networks: [default]"), "both network_mode and networks"),
