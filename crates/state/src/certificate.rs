@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 use swarm_types::{CertificateId, SecretId, Timestamp, Version};
 
-/// The certificates of one name. Only the leader's certificate loop writes it.
+/// The certificates of one name. The leader's certificate loop and `route import` write it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Certificate {
     pub id: CertificateId,
