@@ -50,6 +50,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a deployment from elsewhere gives the same responses", remote_stack_responds),
     ("a stack takes the databases that Compose has left on a node", compose_data::stack_takes_the_data_of_compose),
     ("another folder, a rollback and a drain keep those databases", compose_data::later_commands_keep_the_data),
+    ("the volume of a project with another name is found after its removal", compose_data::volume_of_a_removed_project_is_found),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

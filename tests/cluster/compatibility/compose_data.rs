@@ -44,6 +44,24 @@ pub(super) fn later_commands_keep_the_data(cluster: &Cluster) -> Result<()> {
     expect(cluster, "/srv/renamed", "--compose", 1, "its service has data in /srv/books/db")
 }
 
+pub(super) fn volume_of_a_removed_project_is_found(cluster: &Cluster) -> Result<()> {
+    let file = json!({"volumes": {"rows": {}}, "services": {"db": {"image": POSTGRES, "volumes": ["rows:/var/lib/postgresql"]}}});
+    let run =
+        |host, script: &str| run_script(cluster, host, &format!("mkdir -p /srv/till; cd /srv/till; echo '{file}' >compose.yaml; {script}"));
+    let engine = cluster.host(DATA_HOST).docker_url();
+    let compose = |command: &str| run(DATA_HOST, &format!("DOCKER_HOST={engine} docker-compose -p live {command}"))?.ok();
+    compose("up --detach")?;
+    cluster.until("the database", LONG_TIMEOUT, || compose(r#"exec -T db psql -c "create table origin as select 'live'""#))?;
+    compose("down")?;
+    let deploy = |variables: &str| run(1, &format!("{variables} swarm stack deploy --compose --resolve-image never till"));
+    let refused = deploy("")?;
+    ensure!(refused.code() == Some(1) && refused.stderr.contains("COMPOSE_PROJECT_NAME=live"), "{refused}");
+    deploy("COMPOSE_PROJECT_NAME=live")?.ok()?;
+    let found = query(cluster, "till_db", "table origin")?;
+    ensure!(found == (DATA_HOST, ["live".to_owned()].into()), "{found:?}");
+    Ok(())
+}
+
 /// Each folder gives the tasks another environment.
 fn write_project(folder: &str) -> String {
     let mut file = json!({"volumes": {"data": {}}});
