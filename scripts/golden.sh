@@ -132,6 +132,10 @@ get swarm | jq '.Spec | .TaskDefaults.LogDriver = {Name: "json-file", Options: {
 	curl -fsS --unix-socket "$hosts/h1/run/swarm.sock" -H 'Content-Type: application/json' -d @- \
 		"http://localhost/swarm/update?version=$(get swarm | jq .Version.Index)"
 
+swarm backup enable "file://$scratch/backups" --key-file "$scratch/backup.key"
+swarm backup run --quiet state
+swarm backup disable
+
 # A restart moves the entries from the journal into the database. This PID namespace has only one manager.
 manager=$(pidof swarm-manager)
 kill "$manager"

@@ -215,6 +215,9 @@ fn kind(key: Key) -> Option<&'static str> {
         | Key::Certificate(_)
         | Key::AlertSettings
         | Key::AlertLog
+        | Key::BackupSettings
+        | Key::BackupSource(_)
+        | Key::BackupRun(_)
         | Key::ServiceHistory(_)
         | Key::User(_)
         | Key::BrowserSession(_)

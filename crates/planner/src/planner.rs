@@ -154,6 +154,9 @@ impl Planner {
                     | Key::Certificate(_)
                     | Key::AlertSettings
                     | Key::AlertLog
+                    | Key::BackupSettings
+                    | Key::BackupSource(_)
+                    | Key::BackupRun(_)
                     | Key::ServiceHistory(_)
                     | Key::User(_)
                     | Key::BrowserSession(_)

@@ -165,6 +165,9 @@ impl State {
             | Object::StackRevision(_)
             | Object::Volume(_)
             | Object::VolumeMove(_)
+            | Object::BackupSettings(_)
+            | Object::BackupSource(_)
+            | Object::BackupRun(_)
             | Object::AuditRecord(_) => Ok(()),
         }
     }
@@ -229,6 +232,9 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::StackRevision(revision) => Arc::make_mut(revision).version = version,
         Object::Volume(volume) => Arc::make_mut(volume).version = version,
         Object::VolumeMove(volume_move) => Arc::make_mut(volume_move).version = version,
+        Object::BackupSettings(settings) => Arc::make_mut(settings).version = version,
+        Object::BackupSource(source) => Arc::make_mut(source).version = version,
+        Object::BackupRun(run) => Arc::make_mut(run).version = version,
         Object::BrowserSession(session) => Arc::make_mut(session).version = version,
         Object::User(user) => Arc::make_mut(user).api.version = version,
         Object::Spec(_) | Object::ServiceHistory(_) | Object::AuditRecord(_) => {}

@@ -1,15 +1,15 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
 use crate::{
-    AlertLog, AlertSettings, BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion, RegistryLogin, Service, ServiceHistory,
-    Stack, StackRevision, Task, User, Volume, VolumeMove,
+    AlertLog, AlertSettings, BackupRun, BackupSettings, BackupSource, BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion,
+    RegistryLogin, Service, ServiceHistory, Stack, StackRevision, Task, User, Volume, VolumeMove,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
-    Actor, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PayloadVersionId, PortProtocol, RegistryLoginId, Release,
-    Secret, SecretId, ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState, UserId, Version, VolumeId,
-    VolumeMoveId,
+    Actor, BackupRunId, BackupSourceId, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PayloadVersionId,
+    PortProtocol, RegistryLoginId, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId,
+    TaskId, TaskState, UserId, Version, VolumeId, VolumeMoveId,
     access::{AuditRecord, StackPolicy, stack_of},
 };
 
@@ -67,6 +67,9 @@ pub enum Object {
     StackRevision(Arc<StackRevision>),
     Volume(Arc<Volume>),
     VolumeMove(Arc<VolumeMove>),
+    BackupSettings(Arc<BackupSettings>),
+    BackupSource(Arc<BackupSource>),
+    BackupRun(Arc<BackupRun>),
     /// Can only be created. Applying sets its sequence number.
     AuditRecord(Arc<AuditRecord>),
 }
@@ -95,6 +98,9 @@ pub enum Key {
     StackRevision(StackRevisionId),
     Volume(VolumeId),
     VolumeMove(VolumeMoveId),
+    BackupSettings,
+    BackupSource(BackupSourceId),
+    BackupRun(BackupRunId),
     /// The next record of the audit log. It never exists, so records never conflict.
     AuditRecord,
 }
@@ -119,6 +125,7 @@ pub enum Table {
     Volumes,
     Alerts,
     RegistryLogins,
+    Backups,
 }
 
 /// A precondition of a batch, in addition to the versions of the objects that it changes.
@@ -180,6 +187,9 @@ impl Object {
             Self::StackRevision(r) => Key::StackRevision(r.id),
             Self::Volume(v) => Key::Volume(v.id),
             Self::VolumeMove(v) => Key::VolumeMove(v.id),
+            Self::BackupSettings(_) => Key::BackupSettings,
+            Self::BackupSource(s) => Key::BackupSource(s.id),
+            Self::BackupRun(r) => Key::BackupRun(r.id),
             Self::AuditRecord(_) => Key::AuditRecord,
         }
     }
@@ -207,6 +217,9 @@ impl Object {
             Self::StackRevision(r) => r.version,
             Self::Volume(v) => v.version,
             Self::VolumeMove(v) => v.version,
+            Self::BackupSettings(b) => b.version,
+            Self::BackupSource(b) => b.version,
+            Self::BackupRun(b) => b.version,
         }
     }
 
@@ -259,6 +272,7 @@ impl Key {
             Self::StackPolicy(_) => Table::StackPolicies,
             Self::Stack(_) | Self::StackRevision(_) => Table::Stacks,
             Self::Volume(_) | Self::VolumeMove(_) => Table::Volumes,
+            Self::BackupSettings | Self::BackupSource(_) | Self::BackupRun(_) => Table::Backups,
             Self::AuditRecord => Table::AuditLog,
         }
     }
@@ -285,7 +299,7 @@ impl Table {
             | Self::Stacks
             | Self::Volumes
             | Self::AuditLog => Release::FIRST,
-            Self::Alerts => Release::V0_2,
+            Self::Alerts | Self::Backups => Release::V0_2,
         }
     }
 }

@@ -19,6 +19,7 @@ mod access;
 mod alerts;
 pub mod apply;
 mod audit_log;
+mod backups;
 mod certificate;
 pub mod change;
 mod claims;
@@ -42,6 +43,7 @@ pub use access::{AccessTables, BrowserSession, RegistryLogin, SessionIssuer, Ses
 pub use alerts::{AlertChannel, AlertLog, AlertSettings, AlertTables, Notice, OpenAlert};
 pub use apply::{ApplyOutcome, Event};
 pub use audit_log::AuditLog;
+pub use backups::*;
 pub use certificate::*;
 pub use change::{Batch, Change, Conflict, Entry, Guard, Key, Object, Table};
 pub use collections::id_map::{IdHasher, IdMap};

@@ -3,7 +3,7 @@
 //! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a MessagePack value with field names. The
 //! header comes first, then one frame per object, templates before their users. The object count in the header reveals truncation.
 
-use crate::{AccessTables, AlertTables, NewerState, Object, StackTables, State, VolumeTables};
+use crate::{AccessTables, AlertTables, BackupTables, NewerState, Object, StackTables, State, VolumeTables};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, mpsc};
@@ -57,6 +57,7 @@ impl State {
             access: AccessTables { users, sessions, policies, registry_logins, audit_log, stack_objects: _ },
             stacks: StackTables { stacks, revisions },
             volumes: VolumeTables { volumes, moves },
+            backups: BackupTables { settings: backup_settings, sources, runs },
             specs,
             networks,
             nodes,
@@ -86,6 +87,9 @@ impl State {
             Section::new(revisions.len(), revisions.values(), Object::StackRevision),
             Section::new(volumes.len(), volumes.values(), Object::Volume),
             Section::new(moves.len(), moves.values(), Object::VolumeMove),
+            Section::new(backup_settings.iter().len(), backup_settings.iter(), Object::BackupSettings),
+            Section::new(sources.len(), sources.values(), Object::BackupSource),
+            Section::new(runs.len(), runs.values(), Object::BackupRun),
             Section::new(records.len(), records.into_iter(), Object::AuditRecord),
             Section::new(specs.len(), specs.values(), Object::Spec),
             Section::new(networks.len(), networks.values(), Object::Network),

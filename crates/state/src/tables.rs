@@ -3,8 +3,9 @@
 //! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
 
 use crate::{
-    AccessTables, AlertTables, Certificate, Cluster, Key, Network, Node, Object, PayloadVersion, Service, StackTables, Table, Task,
-    TaskClass, VersionContent, VolumeTables, claims, collections::named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
+    AccessTables, AlertTables, BackupTables, Certificate, Cluster, Key, Network, Node, Object, PayloadVersion, Service, StackTables, Table,
+    Task, TaskClass, VersionContent, VolumeTables, claims, collections::named_table::NamedTable, payloads::PayloadTable,
+    task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
@@ -38,6 +39,7 @@ pub struct State {
     pub(crate) alerts: AlertTables,
     pub(crate) stacks: StackTables,
     pub(crate) volumes: VolumeTables,
+    pub(crate) backups: BackupTables,
     /// The holder of each ingress port.
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
     /// The holder of each allocated address.
@@ -352,6 +354,11 @@ impl State {
         &self.volumes
     }
 
+    #[must_use]
+    pub fn backups(&self) -> &BackupTables {
+        &self.backups
+    }
+
     /// Returns the services, networks, secrets and configs of a stack, including removed networks.
     pub fn stack_objects(&self, stack: &str) -> impl Iterator<Item = Object> {
         self.access.stack_keys(stack).filter_map(|key| self.get(key)).filter(move |object| object.stack() == Some(stack))
@@ -390,6 +397,9 @@ impl State {
             Key::StackRevision(id) => self.stacks.revisions.get(&id).cloned().map(Object::StackRevision),
             Key::Volume(id) => self.volumes.volumes.get(&id).cloned().map(Object::Volume),
             Key::VolumeMove(id) => self.volumes.moves.get(&id).cloned().map(Object::VolumeMove),
+            Key::BackupSettings => self.backups.settings.clone().map(Object::BackupSettings),
+            Key::BackupSource(id) => self.backups.sources.get(&id).cloned().map(Object::BackupSource),
+            Key::BackupRun(id) => self.backups.runs.get(&id).cloned().map(Object::BackupRun),
             Key::AuditRecord => None,
         }
     }
@@ -433,6 +443,9 @@ impl State {
             Object::StackRevision(new) => self.stacks.revisions.insert(new.id, new).map(Object::StackRevision),
             Object::Volume(new) => self.volumes.volumes.insert(new.id, new).map(Object::Volume),
             Object::VolumeMove(new) => self.volumes.moves.insert(new.id, new).map(Object::VolumeMove),
+            Object::BackupSettings(new) => self.backups.settings.replace(new).map(Object::BackupSettings),
+            Object::BackupSource(new) => self.backups.sources.insert(new.id, new).map(Object::BackupSource),
+            Object::BackupRun(new) => self.backups.runs.insert(new.id, new).map(Object::BackupRun),
             Object::AuditRecord(new) => {
                 self.access.audit_log.append(new);
                 None
@@ -500,6 +513,9 @@ impl State {
             Key::StackRevision(id) => self.stacks.revisions.remove(&id).map(Object::StackRevision),
             Key::Volume(id) => self.volumes.volumes.remove(&id).map(Object::Volume),
             Key::VolumeMove(id) => self.volumes.moves.remove(&id).map(Object::VolumeMove),
+            Key::BackupSettings => self.backups.settings.take().map(Object::BackupSettings),
+            Key::BackupSource(id) => self.backups.sources.remove(&id).map(Object::BackupSource),
+            Key::BackupRun(id) => self.backups.runs.remove(&id).map(Object::BackupRun),
             Key::AuditRecord => None,
             Key::ServiceHistory(id) => self.service_histories.remove(&id).map(Object::ServiceHistory),
             Key::Service(id) => {

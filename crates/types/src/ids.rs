@@ -138,6 +138,10 @@ id!(/// The record of the local volumes with one name.
     VolumeId);
 id!(/// One move of volumes between two nodes.
     VolumeMoveId);
+id!(/// Something that has a repository of backups.
+    BackupSourceId);
+id!(/// The backup or the verification of some sources.
+    BackupRunId);
 id!(/// A receiver of alerts.
     AlertChannelId);
 id!(/// A task template, which the tasks of one service version share.

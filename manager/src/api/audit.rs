@@ -117,6 +117,9 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
         | Key::Certificate(_)
         | Key::AlertSettings
         | Key::AlertLog
+        | Key::BackupSettings
+        | Key::BackupSource(_)
+        | Key::BackupRun(_)
         | Key::ServiceHistory(_)
         | Key::BrowserSession(_)
         | Key::Stack(_)
@@ -202,6 +205,9 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         | Object::Certificate(_)
         | Object::AlertSettings(_)
         | Object::AlertLog(_)
+        | Object::BackupSettings(_)
+        | Object::BackupSource(_)
+        | Object::BackupRun(_)
         | Object::ServiceHistory(_)
         | Object::BrowserSession(_)
         | Object::Stack(_)

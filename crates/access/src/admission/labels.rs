@@ -62,6 +62,8 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             // A sidecar joins only a service of its stack, and `check_sidecar_group` checks that service.
             (SIDECAR_LABEL | SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL, LabelOwner::Service) => {}
             (name, LabelOwner::Service) if swarm_types::schedule::SCHEDULE_LABELS.contains(&name) => {}
+            // They concern only mounts that the service may have, and a dump command runs in its own container.
+            (name, LabelOwner::Service) if swarm_types::backup_policy::BACKUP_LABELS.contains(&name) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
             // `check_port` has its rule.
             (swarm_types::bound_ports::PUBLISH_LABEL, LabelOwner::Service) => {}

@@ -46,6 +46,7 @@ fn key_of(ChangeSeed { kind, which, detail, .. }: ChangeSeed) -> Key {
         16 => Key::Stack(Stack::id_of(NAMES[usize::from(which % 4)])),
         17 => Key::StackRevision(swarm_types::StackRevisionId::from_random([which; 16])),
         18 => Key::Volume(Volume::id_of(NAMES[usize::from(which % 4)])),
+        19 if detail % 2 == 0 => Key::BackupSource(swarm_types::BackupSourceId::from_random([which; 16])),
         19 => Key::VolumeMove(swarm_types::VolumeMoveId::from_random([which; 16])),
         _ => Key::Cluster,
     }
@@ -121,7 +122,12 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         })),
         Key::Volume(_) => Object::Volume(Arc::new(Volume::new(NAMES[usize::from(which % 4)]))),
         Key::VolumeMove(id) => Object::VolumeMove(Arc::new(volume_move(id, detail))),
-        Key::AuditRecord | Key::User(_) | Key::ServiceHistory(_) | Key::BrowserSession(_) => Object::AuditRecord(Arc::default()),
+        Key::BackupSource(id) => {
+            Object::BackupSource(Arc::new(swarm_state::BackupSource::new(id, swarm_state::BackupSubject::State, Timestamp::default())))
+        }
+        Key::AuditRecord | Key::BackupSettings | Key::BackupRun(_) | Key::User(_) | Key::ServiceHistory(_) | Key::BrowserSession(_) => {
+            Object::AuditRecord(Arc::default())
+        }
         Key::Cluster => {
             let mut cluster = cluster();
             cluster.api.version = version;
@@ -296,7 +302,7 @@ proptest! {
         let objects = objects + state.certificates().count() + state.payload_versions().count() + state.access().policies().count();
         let objects = objects + state.stacks().iter().count() + state.stacks().revisions().count();
         let objects = objects + [Key::AlertSettings, Key::AlertLog].into_iter().filter_map(|key| state.get(key)).count();
-        let objects = objects + state.access().registry_logins().count();
+        let objects = objects + state.access().registry_logins().count() + state.backups().sources().count();
         let objects = objects + state.volumes().iter().len() + state.volumes().moves().count();
         prop_assert_eq!(objects + usize::from(state.cluster().is_some()), watched.len());
     }

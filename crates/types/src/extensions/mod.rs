@@ -2,6 +2,7 @@
 //!
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
+pub mod backup_policy;
 pub mod bound_ports;
 pub mod claims;
 mod devices;
@@ -192,6 +193,27 @@ const LABELS: &[Label] = &[
     },
     targets_label(claims::SHARED_LABEL),
     targets_label(claims::DISPOSABLE_LABEL),
+    targets_label(backup_policy::EXCLUDE_LABEL),
+    targets_label(backup_policy::INCLUDE_LABEL),
+    Label { name: backup_policy::SCHEDULE_LABEL, since: Release::V0_2, expected: "any text", parse: |_, _| Some(()) },
+    Label {
+        name: backup_policy::KEEP_LABEL,
+        since: Release::V0_2,
+        expected: backup_policy::EXPECTED_RETENTION,
+        parse: |_, value| value.parse::<backup_policy::Retention>().ok().map(drop),
+    },
+    Label {
+        name: backup_policy::DUMP_LABEL,
+        since: Release::V0_2,
+        expected: "the target of a mount and a command, such as /var/lib/postgresql/data:pg_basebackup -D - -Ft -X fetch",
+        parse: |_, value| backup_policy::parse_dump(value).map(drop),
+    },
+    Label {
+        name: backup_policy::FREEZE_LABEL,
+        since: Release::V0_2,
+        expected: "a duration of up to 10m, such as 30s",
+        parse: |_, value| backup_policy::parse_freeze_limit(value).map(drop),
+    },
     Label {
         name: bound_ports::PUBLISH_LABEL,
         since: Release::V0_2,

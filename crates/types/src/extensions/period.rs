@@ -1,4 +1,4 @@
-//! Parses the length of a period that the leader observes.
+//! Parses the length of a period of up to a day.
 
 use std::time::Duration;
 

@@ -139,6 +139,9 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             | Key::Certificate(_)
             | Key::AlertSettings
             | Key::AlertLog
+            | Key::BackupSettings
+            | Key::BackupSource(_)
+            | Key::BackupRun(_)
             | Key::ServiceHistory(_)
             | Key::User(_)
             | Key::BrowserSession(_)

@@ -1,0 +1,239 @@
+//! Stores where backups go, which snapshots exist, and the runs. The state, not the target, says which snapshots count.
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use swarm_types::{
+    BackupRunId, BackupSourceId, NodeId, Timestamp, Version,
+    backup::{BackupKey, BackupTarget},
+    backup_policy::Retention,
+};
+
+/// No response has the key or the credentials of the target.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct BackupSettings {
+    pub version: Version,
+    pub target: BackupTarget,
+    pub key: BackupKey,
+    /// A cron expression.
+    pub schedule: String,
+    pub timezone: String,
+    pub retention: Retention,
+    /// `None` while backups are disabled. The snapshots can then still be restored and verified.
+    pub enabled_at: Option<Timestamp>,
+}
+
+/// Something that has a repository of its own.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct BackupSource {
+    pub id: BackupSourceId,
+    pub version: Version,
+    pub subject: BackupSubject,
+    /// The path below the target. It never changes.
+    pub repository: String,
+    pub created_at: Timestamp,
+    /// No service needs the data, or a label excludes it. The source gets no snapshot and loses none.
+    pub is_retired: bool,
+    /// Oldest first. Each was uploaded completely.
+    pub snapshots: Vec<BackupSnapshot>,
+    pub last_backup: Option<BackupAttempt>,
+    pub last_verification: Option<BackupAttempt>,
+    pub last_prune: Option<BackupAttempt>,
+    /// The part that the next regular verification reads, from 1. `None` after a whole verification has failed.
+    pub next_part: Option<u32>,
+    /// The snapshots that retention has dropped. The newest backup of the state may still name them. Each success sets it.
+    pub expired: Option<BTreeSet<String>>,
+    /// The snapshots that the next prune deletes. A prune without any still frees the data of earlier ones.
+    pub deletable: Option<BTreeSet<String>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupSubject {
+    State,
+    /// The images that no registry has.
+    Images,
+    Data(DataLocation),
+}
+
+/// A volume or a bind on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataLocation {
+    /// The name of a volume, or the path of a bind.
+    pub name: String,
+    /// The stack that owns the snapshots, or empty. It never changes for a source.
+    pub stack: String,
+    pub node: NodeId,
+    /// Names the node after its removal.
+    pub hostname: String,
+    /// The slots by the name of their service. A job and a global service have no slots here.
+    pub slots: BTreeMap<String, BTreeSet<u64>>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSnapshot {
+    /// restic's id, in hexadecimal.
+    pub id: String,
+    /// The start of the backup, on the leader's clock. The volumes that were frozen together have the same time.
+    pub time: Timestamp,
+    /// The node that had the data, or empty.
+    pub hostname: String,
+    pub files: u64,
+    /// The size of the files.
+    pub bytes: u64,
+    /// The growth of the repository.
+    pub added_bytes: u64,
+    /// Whether it holds the output of a dump command instead of the files.
+    pub is_dump: bool,
+    /// Set once the source has suddenly shrunk. Retention ignores this snapshot until a newer one has that size.
+    pub held_below_bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupAttempt {
+    pub ended_at: Timestamp,
+    pub failure: Option<BackupFailure>,
+}
+
+/// Consecutive attempts that have failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupFailure {
+    pub since: Timestamp,
+    pub count: u32,
+    /// The error of the last attempt.
+    pub error: String,
+}
+
+/// The backup or the verification of some sources. Several runs may be active.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct BackupRun {
+    pub id: BackupRunId,
+    pub version: Version,
+    pub kind: BackupRunKind,
+    pub started_at: Timestamp,
+    /// Set once each source has its result, and retention has run.
+    pub ended_at: Option<Timestamp>,
+    /// `None` until the source has ended.
+    pub results: BTreeMap<BackupSourceId, Option<Result<(), String>>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupRunKind {
+    Backup,
+    /// Reads all data back.
+    Verification,
+    /// Reads [`BackupSource::next_part`].
+    RegularVerification,
+}
+
+impl BackupSource {
+    #[must_use]
+    pub fn new(id: BackupSourceId, subject: BackupSubject, now: Timestamp) -> Self {
+        Self {
+            id,
+            version: Version::default(),
+            repository: subject.repository(id),
+            subject,
+            created_at: now,
+            is_retired: false,
+            snapshots: Vec::new(),
+            last_backup: None,
+            last_verification: None,
+            last_prune: None,
+            next_part: Some(1),
+            expired: None,
+            deletable: None,
+        }
+    }
+
+    /// Returns `state`, `images`, the name of a volume or the path of a bind.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.location().map_or(&self.repository, |location| &location.name)
+    }
+
+    #[must_use]
+    pub fn location(&self) -> Option<&DataLocation> {
+        if let BackupSubject::Data(location) = &self.subject { Some(location) } else { None }
+    }
+
+    #[must_use]
+    pub fn stack(&self) -> Option<&str> {
+        self.location().map(|location| location.stack.as_str()).filter(|stack| !stack.is_empty())
+    }
+
+    /// Returns the last snapshot before a sudden loss of data, until the size is back or the operator accepts the loss.
+    #[must_use]
+    pub fn shrunk_from(&self) -> Option<&BackupSnapshot> {
+        self.snapshots.iter().rfind(|snapshot| snapshot.held_below_bytes.is_some())
+    }
+}
+
+impl BackupSubject {
+    fn repository(&self, id: BackupSourceId) -> String {
+        /// Leaves room for the id in a file name.
+        const NAME_CHARS_MAX: usize = 100;
+        match self {
+            Self::State => "state".to_owned(),
+            Self::Images => "images".to_owned(),
+            Self::Data(DataLocation { name, .. }) => {
+                let folder = if swarm_types::claims::is_bind_path(name) { "binds" } else { "volumes" };
+                let chars = name.trim_start_matches('/').chars().take(NAME_CHARS_MAX);
+                let name = String::from_iter(chars.map(|c| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' }));
+                format!("{folder}/{name}-{}", &id.as_str()[swarm_types::ID_LEN - 12..])
+            }
+        }
+    }
+}
+
+impl BackupRun {
+    pub fn pending_sources(&self) -> impl Iterator<Item = BackupSourceId> {
+        self.results.iter().filter(|(_, result)| result.is_none()).map(|(id, _)| *id)
+    }
+}
+
+/// See [`State::backups`](crate::State::backups).
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct BackupTables {
+    pub(crate) settings: Option<Arc<BackupSettings>>,
+    pub(crate) sources: OrdMap<BackupSourceId, Arc<BackupSource>>,
+    pub(crate) runs: OrdMap<BackupRunId, Arc<BackupRun>>,
+}
+
+impl BackupTables {
+    /// Also returns them while backups are disabled.
+    #[must_use]
+    pub fn settings(&self) -> Option<&Arc<BackupSettings>> {
+        self.settings.as_ref()
+    }
+
+    #[must_use]
+    pub fn source(&self, id: BackupSourceId) -> Option<&Arc<BackupSource>> {
+        self.sources.get(&id)
+    }
+
+    pub fn sources(&self) -> impl Iterator<Item = &Arc<BackupSource>> {
+        self.sources.values()
+    }
+
+    /// Returns the sources of a volume or a bind, including retired ones.
+    pub fn sources_of(&self, name: &str) -> impl Iterator<Item = (&Arc<BackupSource>, &DataLocation)> {
+        self.sources().filter_map(move |source| Some((source, source.location().filter(|location| location.name == name)?)))
+    }
+
+    #[must_use]
+    pub fn run(&self, id: BackupRunId) -> Option<&Arc<BackupRun>> {
+        self.runs.get(&id)
+    }
+
+    /// Includes the last runs that have ended.
+    pub fn runs(&self) -> impl Iterator<Item = &Arc<BackupRun>> {
+        self.runs.values()
+    }
+
+    pub fn active_runs(&self) -> impl Iterator<Item = &Arc<BackupRun>> {
+        self.runs().filter(|run| run.ended_at.is_none())
+    }
+}

@@ -1,0 +1,149 @@
+//! Defines the labels that change the backups of a service, and the retention.
+
+use crate::Labels;
+use serde::{Deserialize, Serialize};
+use std::{fmt, path::Path, str::FromStr, time::Duration};
+
+/// Lists the targets of the volumes that get no backup.
+pub const EXCLUDE_LABEL: &str = "swarm.backup.exclude";
+/// Lists the targets of the binds that get a backup.
+pub const INCLUDE_LABEL: &str = "swarm.backup.include";
+/// A cron expression, in the time zone of the cluster's schedule.
+pub const SCHEDULE_LABEL: &str = "swarm.backup.schedule";
+/// A [`Retention`].
+pub const KEEP_LABEL: &str = "swarm.backup.keep";
+/// `TARGET:COMMAND`. The backup holds the output of the shell command instead of the files of that mount.
+pub const DUMP_LABEL: &str = "swarm.backup.dump";
+/// The longest time for which a backup may freeze the tasks.
+pub const FREEZE_LABEL: &str = "swarm.backup.max-freeze";
+pub const BACKUP_LABELS: &[&str] = &[EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, KEEP_LABEL, DUMP_LABEL, FREEZE_LABEL];
+
+pub const DEFAULT_SCHEDULE: &str = "0 3 * * *";
+pub const DEFAULT_TIMEZONE: &str = "UTC";
+/// Most clients wait longer for a response.
+pub const DEFAULT_FREEZE_LIMIT: Duration = Duration::from_secs(10);
+/// Bounds the sum of a retention, because the state lists each snapshot.
+pub const KEPT_SNAPSHOTS_MAX: usize = 400;
+pub(super) const EXPECTED_RETENTION: &str =
+    "counts of last, hourly, daily, weekly, monthly or yearly with a sum from 1 to 400, such as daily=7,weekly=4";
+
+/// Returns the target of the mount and the command in [`DUMP_LABEL`].
+#[must_use]
+pub fn dump_label(labels: &Labels) -> Option<(&Path, &str)> {
+    parse_dump(labels.get(DUMP_LABEL)?)
+}
+
+pub(super) fn parse_dump(value: &str) -> Option<(&Path, &str)> {
+    let (target, command) = value.split_once(':')?;
+    (target.starts_with('/') && !command.trim().is_empty()).then(|| (Path::new(target.trim()), command.trim()))
+}
+
+/// Returns the value of [`FREEZE_LABEL`].
+#[must_use]
+pub fn freeze_label(labels: &Labels) -> Option<Duration> {
+    parse_freeze_limit(labels.get(FREEZE_LABEL)?)
+}
+
+pub(super) fn parse_freeze_limit(value: &str) -> Option<Duration> {
+    super::period::parse_period(value).filter(|limit| !limit.is_zero() && *limit <= Duration::from_secs(10 * 60))
+}
+
+/// How many snapshots of a source stay. As in restic, `daily=7` keeps the newest snapshot of each of the last 7 days that have one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Retention([u16; 6]);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RetentionPeriod {
+    /// Each snapshot is a period of its own.
+    Snapshot,
+    Hour,
+    Day,
+    Week,
+    Month,
+    Year,
+}
+
+const PERIODS: [(&str, RetentionPeriod); 6] = [
+    ("last", RetentionPeriod::Snapshot),
+    ("hourly", RetentionPeriod::Hour),
+    ("daily", RetentionPeriod::Day),
+    ("weekly", RetentionPeriod::Week),
+    ("monthly", RetentionPeriod::Month),
+    ("yearly", RetentionPeriod::Year),
+];
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid retention {0:?}: expected {EXPECTED_RETENTION}")]
+pub struct InvalidRetention(String);
+
+impl Retention {
+    pub fn counts(self) -> impl Iterator<Item = (RetentionPeriod, usize)> {
+        PERIODS.into_iter().zip(self.0).map(|((_, period), count)| (period, count.into()))
+    }
+
+    /// Returns the retention that keeps what either keeps. Its sum may exceed [`KEPT_SNAPSHOTS_MAX`], so it must not be stored.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self(std::array::from_fn(|index| self.0[index].max(other.0[index])))
+    }
+}
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self([7, 0, 7, 4, 6, 0])
+    }
+}
+
+impl FromStr for Retention {
+    type Err = InvalidRetention;
+
+    fn from_str(text: &str) -> Result<Self, InvalidRetention> {
+        let mut counts = [None; 6];
+        let parsed = text.split(',').try_for_each(|term| {
+            let (word, count) = term.trim().split_once('=')?;
+            let index = PERIODS.iter().position(|(name, _)| *name == word)?;
+            counts[index].replace(count.parse::<u16>().ok()?).is_none().then_some(())
+        });
+        let retention = Self(counts.map(Option::unwrap_or_default));
+        let sum: usize = retention.counts().map(|(_, count)| count).sum();
+        if parsed.is_some() && (1..=KEPT_SNAPSHOTS_MAX).contains(&sum) { Ok(retention) } else { Err(InvalidRetention(text.to_owned())) }
+    }
+}
+
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let terms = PERIODS.iter().zip(self.0).filter(|(_, count)| *count > 0).map(|((word, _), count)| format!("{word}={count}"));
+        f.pad(&Vec::from_iter(terms).join(","))
+    }
+}
+
+impl TryFrom<String> for Retention {
+    type Error = InvalidRetention;
+
+    fn try_from(text: String) -> Result<Self, InvalidRetention> {
+        text.parse()
+    }
+}
+
+impl From<Retention> for String {
+    fn from(retention: Retention) -> Self {
+        retention.to_string()
+    }
+}
+
+crate::schema::inline_schema!(Retention: {"type": "string"});
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_keeps_something_and_is_bounded() {
+        assert_eq!("monthly=6, last=7,daily=7,weekly=4".parse(), Ok(Retention::default()));
+        assert_eq!(Retention::default().to_string(), "last=7,daily=7,weekly=4,monthly=6");
+        for text in ["", "7", "daily=0", "daily=-1", "days=7", "daily=7,daily=1", "daily=400,last=1"] {
+            assert!(text.parse::<Retention>().is_err(), "{text}");
+        }
+    }
+}
