@@ -75,6 +75,7 @@ pub fn start_move(
         phase_since: now,
         error: String::new(),
         started_at: now,
+        restore: None,
     };
     let mut records = VolumeRecords::new(state);
     records.put_move(volume_move.clone());

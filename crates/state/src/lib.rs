@@ -56,4 +56,6 @@ pub use service_history::{ServiceHistory, ServiceRevision};
 pub use stacks::*;
 pub use tables::State;
 pub use task_table::TaskClass;
-pub use volumes::{CopyState, Departure, Volume, VolumeCopy, VolumeMove, VolumeTables};
+pub use volumes::{
+    CopyRecovery, CopyState, Departure, RestoreKind, RestoredSnapshot, Volume, VolumeCopy, VolumeMove, VolumeRestore, VolumeTables,
+};

@@ -45,6 +45,21 @@ pub struct VolumeCopy {
     /// Stays until the slot returns or the operator settles it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_by: Option<Departure>,
+    /// Set while the data may be lost with its node. No task starts without it, even if it is not sticky.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<CopyRecovery>,
+}
+
+/// The leader's attempts to bring a copy back. They end when its node returns, or with a restore, `adopt` or `forget`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyRecovery {
+    /// Whether only the operator starts a restore.
+    pub is_manual: bool,
+    /// The targets of the failed restores. The leader tries no node twice.
+    pub failed_on: BTreeSet<NodeId>,
+    /// Why the data is not back, and what the operator can do. It follows the name of the volume in a sentence.
+    pub obstacle: String,
 }
 
 /// The start of a slot on another node than that of its data.
@@ -81,6 +96,37 @@ pub struct VolumeMove {
     /// Set from [`MovePhase::Cancelling`] on.
     pub error: String,
     pub started_at: Timestamp,
+    /// Set if the files come from a backup. `source` may then be down, removed, or equal to `target`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<VolumeRestore>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeRestore {
+    pub kind: RestoreKind,
+    /// The node whose backups these are. It differs from the source of the move if the slots have started elsewhere without their data.
+    pub origin: NodeId,
+    /// By the name of the volume that gets the files.
+    pub snapshots: BTreeMap<String, RestoredSnapshot>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreKind {
+    /// The files take the place of the present ones, which stay as a kept copy.
+    Replace,
+    /// The files go to a new volume, and no task stops.
+    Beside,
+    /// The leader has started it for a [`CopyRecovery`]. It replaces no files, and fails if the source returns.
+    Recovery,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredSnapshot {
+    /// A path below the target of the backups.
+    pub repository: String,
+    pub id: String,
+    pub taken_at: Timestamp,
+    pub bytes: u64,
 }
 
 impl Volume {
@@ -131,6 +177,7 @@ impl VolumeCopy {
             recorded_at: now,
             condition: CopyCondition::Unchecked,
             left_by: None,
+            recovery: None,
         }
     }
 
@@ -139,6 +186,7 @@ impl VolumeCopy {
     pub fn problem(&self) -> Option<&'static str> {
         match self.condition {
             _ if self.state == CopyState::Kept => None,
+            _ if self.recovery.is_some() => Some("lost"),
             CopyCondition::Lost => Some("lost"),
             CopyCondition::Superseded(_) => Some("outdated"),
             CopyCondition::Empty | CopyCondition::Exempt => None,

@@ -2,7 +2,9 @@
 
 mod copier;
 mod monitoring;
+mod restorer;
 
 pub use copier::{CopyError, CopyOrder, VolumeCopier};
 pub use monitoring::MoveProgress;
 pub(crate) use monitoring::add_volume_metrics;
+pub use restorer::{RestoreOrder, VolumeRestorer};

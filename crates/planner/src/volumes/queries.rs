@@ -8,7 +8,7 @@ use crate::predicates::is_desired;
 use swarm_state::{Service, State, VolumeMove};
 use swarm_types::{
     NodeId,
-    volumes::{VolumeMoveStatus, VolumeUse},
+    volumes::{VolumeMoveStatus, VolumeRestoreStatus, VolumeUse},
 };
 
 /// Returns where the slots of these services have their data. A task that waits for a node counts too, and so does the next run of a
@@ -60,5 +60,9 @@ pub fn move_status(state: &State, volume_move: &VolumeMove, copied_bytes: u64) -
         error: volume_move.error.clone(),
         copied_bytes,
         started_at: volume_move.started_at,
+        restore: volume_move.restore.as_ref().map(|restore| VolumeRestoreStatus {
+            taken_at: restore.snapshots.values().map(|snapshot| snapshot.taken_at).min().unwrap_or_default(),
+            total_bytes: restore.snapshots.values().map(|snapshot| snapshot.bytes).fold(0, u64::saturating_add),
+        }),
     }
 }

@@ -149,6 +149,7 @@ fn volume_move(move_id: swarm_types::VolumeMoveId, detail: u8) -> VolumeMove {
         phase_since: Timestamp::default(),
         error: String::new(),
         started_at: Timestamp::default(),
+        restore: None,
     }
 }
 

@@ -112,6 +112,17 @@ pub struct VolumeMoveStatus {
     /// Counts from zero again after an election.
     pub copied_bytes: u64,
     pub started_at: Timestamp,
+    /// Present if the files come from a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<VolumeRestoreStatus>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct VolumeRestoreStatus {
+    /// The time of the backup.
+    pub taken_at: Timestamp,
+    pub total_bytes: u64,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
