@@ -1,5 +1,6 @@
 //! Defines the objects of the Engine API and their parts.
 
+pub(crate) mod backup_target;
 pub mod container;
 pub(crate) mod dns_zone;
 pub(crate) mod metadata;
