@@ -13,6 +13,7 @@ mod messages;
 mod tree;
 
 mod archive;
+pub mod backup;
 mod copy;
 mod node;
 

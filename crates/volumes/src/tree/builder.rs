@@ -21,20 +21,20 @@ use swarm_files::ignore_not_found;
 /// A copy fails before it leaves less than this, or a twentieth of a small disk, to the tasks and the manager of the node.
 const RESERVED_BYTES: u64 = 512 << 20;
 
-pub(crate) struct TreeBuilder<'a> {
+pub struct TreeBuilder<'a> {
     root: &'a Path,
 }
 
 impl<'a> TreeBuilder<'a> {
     /// Removes an earlier tree at `root`.
-    pub(crate) fn create(root: &'a Path) -> Result<Self> {
+    pub fn create(root: &'a Path) -> Result<Self> {
         ignore_not_found(fs::remove_dir_all(root))?;
         create_dir(root)?;
         Ok(Self { root })
     }
 
     /// Calls `create_file` with the unused path of a regular file. An entry replaces an earlier one, unless that is a directory.
-    pub(crate) fn add(&self, entry: &Entry, create_file: impl FnOnce(&Path) -> Result) -> Result {
+    pub fn add(&self, entry: &Entry, create_file: impl FnOnce(&Path) -> Result) -> Result {
         let special = |path: &Path, kind, device| Ok(rustix::fs::mknodat(CWD, path, kind, Mode::empty(), device)?);
         let inode = self.insert(&entry.path, entry.kind == Kind::Directory, |path| match &entry.kind {
             Kind::Directory => create_dir(path),
@@ -48,7 +48,7 @@ impl<'a> TreeBuilder<'a> {
         inode.and_then(|inode| entry.attributes.apply(&inode)).map_err(|error| error.at(&entry.path))
     }
 
-    pub(crate) fn add_hard_link(&self, path: &[u8], original: &[u8]) -> Result {
+    pub fn add_hard_link(&self, path: &[u8], original: &[u8]) -> Result {
         let link = |new: &Path| {
             let (parent, name) = self.ensure_parent(original)?;
             Ok(fs::hard_link(parent.child_path(name)?, new)?)
@@ -96,7 +96,7 @@ fn create_dir(path: &Path) -> Result {
     Ok(fs::set_permissions(path, Permissions::from_mode(0o755))?)
 }
 
-pub(crate) fn require_space(path: &Path) -> Result {
+pub fn require_space(path: &Path) -> Result {
     let disk = rustix::fs::statvfs(path)?;
     let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVED_BYTES && disk.f_bavail < disk.f_blocks / 20;
     if is_full || disk.f_favail < disk.f_files / 100 { Err(refused("the disk is nearly full")) } else { Ok(()) }

@@ -25,13 +25,13 @@ const SELINUX_XATTR: &[u8] = b"security.selinux";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// Relative to the root, whose own path is empty.
-    pub(crate) path: ByteBuf,
-    pub(crate) kind: Kind,
-    pub(crate) attributes: Attributes,
+    pub path: ByteBuf,
+    pub kind: Kind,
+    pub attributes: Attributes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub enum Kind {
     Directory,
     File,
     Symlink(ByteBuf),
@@ -42,13 +42,13 @@ pub(crate) enum Kind {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Attributes {
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-    pub(crate) mode: u32,
-    pub(crate) accessed: Time,
-    pub(crate) modified: Time,
-    pub(crate) xattrs: BTreeMap<ByteBuf, ByteBuf>,
+pub struct Attributes {
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+    pub accessed: Time,
+    pub modified: Time,
+    pub xattrs: BTreeMap<ByteBuf, ByteBuf>,
 }
 
 /// Seconds and nanoseconds since 1970.

@@ -5,7 +5,8 @@ mod entry;
 mod inode;
 mod walk;
 
-pub(crate) use builder::{TreeBuilder, require_space};
-pub(crate) use entry::{Attributes, Entry, Kind, Time};
+pub use builder::{TreeBuilder, require_space};
+pub(crate) use entry::Time;
+pub use entry::{Attributes, Entry, Kind};
 pub(crate) use inode::{Inode, read_padded};
 pub(crate) use walk::{Digest, Fingerprint, digest, short_hex, walk};

@@ -1,0 +1,118 @@
+//! The messages between a daemon and its `swarm-backup` process.
+
+use crate::{FrozenCopy, error::Result};
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+use std::{ops::Range, path::PathBuf};
+use swarm_types::{
+    Labels, Timestamp,
+    backup::{BackupKey, BackupTarget},
+};
+
+/// The repository of the cluster's state. It also marks the target, so that no backup goes to an empty mount point.
+pub const STATE_REPOSITORY: &str = "state";
+/// Stands for the ID of the newest snapshot.
+pub const LATEST_SNAPSHOT: &str = "latest";
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Job {
+    /// Works on the target.
+    Manager(Box<Repository>, Box<Operation>),
+    /// Uses the repository that the peer serves. Reports the snapshot.
+    Node(Transfer),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Repository {
+    pub target: BackupTarget,
+    pub key: BackupKey,
+    /// Below the target, such as `volumes/shop_db-1f3a9c07`. The repository's own key derives from it, so it never changes.
+    pub path: String,
+    /// Makes each write to the target fail.
+    pub is_read_only: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Operation {
+    /// Proves that the target is writable and that the key opens the repository. Creates a missing repository. Backups fail until this
+    /// has run for [`STATE_REPOSITORY`].
+    Prepare,
+    /// Serves the peer for one transfer. Reports the peer's progress, and then the snapshot or the error of either side.
+    Serve(Access),
+    /// Is both sides of a transfer. Reports the snapshot.
+    Local(Access, Transfer),
+    /// Reports all snapshots.
+    List,
+    /// Removes the snapshots with these IDs, if they exist. Their data is deleted by the first such operation a day later.
+    Forget(Vec<String>),
+    /// Checks that each snapshot is complete, and reads the data back. `(n, parts)` reads only part `n % parts` of the data.
+    Verify(Option<(u32, u32)>),
+}
+
+/// What the node may do in the repository.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Access {
+    /// Add one snapshot, which gets these values. Creates a missing repository.
+    Append { time: Timestamp, hostname: String },
+    /// Restore the snapshot with this ID, or [`LATEST_SNAPSHOT`].
+    Read { snapshot: String },
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Transfer {
+    /// Saves the files below `/data` in the snapshot.
+    SaveTree { copy: FrozenCopy, labels: Labels },
+    /// Saves the input of the process as the file `/NAME` in the snapshot.
+    SaveStream { name: String, labels: Labels },
+    /// Replaces the directory `root`, and does not sync it. A saved stream becomes the only file in it.
+    RestoreTree { root: PathBuf },
+    /// Makes a saved stream the output of the process.
+    RestoreStream,
+    /// Makes these bytes of a saved stream the output of the process. The output ends early if the stream does.
+    RestoreRange(Range<u64>),
+}
+
+/// The leader's process determines all values except the labels.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// 64 hexadecimal digits.
+    pub id: String,
+    pub time: Timestamp,
+    pub hostname: String,
+    /// The number of entries other than directories.
+    pub files: u64,
+    pub bytes: u64,
+    /// By how much the repository grew.
+    pub added_bytes: u64,
+    /// The name of a saved stream.
+    pub stream: Option<String>,
+    pub labels: Labels,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub done_bytes: u64,
+    /// Zero while it is unknown.
+    pub total_bytes: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// The oldest comes first.
+    pub snapshots: Vec<Snapshot>,
+}
+
+impl Report {
+    /// Returns the snapshot of a transfer, or the newest of a list.
+    pub fn into_snapshot(mut self) -> Result<Snapshot> {
+        self.snapshots.pop().ok_or_else(|| crate::error::refused("the target has no backup yet"))
+    }
+}
+
+/// A message of the process.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Event {
+    Progress(Progress),
+    Output(ByteBuf),
+    Outcome(Result<Report>),
+}

@@ -1,0 +1,13 @@
+//! Starts the program `swarm-backup` for one operation, and defines the messages to and from it.
+//!
+//! A backup or a restore of a volume has two processes. The leader's runs [`Operation::Serve`], and the node's runs [`Job::Node`]. The
+//! daemons copy the bytes between their peer sockets without reading them.
+
+mod frames;
+mod job;
+mod process;
+
+pub use crate::tree::{Attributes, Entry, Kind, TreeBuilder, require_space};
+pub use frames::{read_frame, write_frame};
+pub use job::{Access, Event, Job, LATEST_SNAPSHOT, Operation, Progress, Report, Repository, STATE_REPOSITORY, Snapshot, Transfer};
+pub use process::{BackupProcess, CancelGuard, program_path};
