@@ -64,7 +64,8 @@ pub use commands::{
     start_rollback, update_service, update_service_with,
 };
 pub use cron::{
-    RunError, ScheduleError, check_schedule_spec, is_suspended, next_run_at, run_job, runs_on_update, schedule_status, suspend_job,
+    RunError, ScheduleError, check_schedule_spec, is_suspended, next_run_at, run_job, runs_on_update, schedule_status, stop_schedule,
+    suspend_job,
 };
 pub use orchestrator::affinity::nodes_excluded_by_affinity;
 pub use orchestrator::reaper::tasks_per_slot;

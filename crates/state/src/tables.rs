@@ -103,6 +103,15 @@ impl State {
         self.cluster().is_some_and(|cluster| cluster.api.spec.encrypt_data_path == Some(true))
     }
 
+    #[must_use]
+    pub fn is_rehearsal(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.rehearsal.is_some())
+    }
+
+    pub fn check_rehearsal(&self, effect: crate::ExternalEffect) -> Result<(), crate::ForbiddenInRehearsal> {
+        if self.is_rehearsal() { Err(crate::ForbiddenInRehearsal(effect)) } else { Ok(()) }
+    }
+
     /// Whether the labels for devices and privileges have an effect.
     #[must_use]
     pub fn has_host_access(&self) -> bool {

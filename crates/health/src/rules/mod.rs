@@ -5,6 +5,7 @@ mod data;
 mod deployment;
 pub(crate) mod nodes;
 mod registries;
+mod rehearsal;
 mod routes;
 mod service;
 mod stacks;
@@ -23,6 +24,7 @@ use swarm_types::Finding;
 /// Each rule with the name of its check. A finding keeps its own name. Nodes come first, because they often cause the other problems.
 const RULES: &[(&str, Rule)] = &[
     ("node", Rule::Cluster(nodes::check_nodes)),
+    ("rehearsal", Rule::Cluster(rehearsal::check_rehearsal)),
     ("users", Rule::Cluster(users::check_credentials)),
     ("registry", Rule::Cluster(registries::check_logins)),
     ("device", Rule::Node(workloads::check_devices)),

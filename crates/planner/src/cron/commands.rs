@@ -2,13 +2,13 @@
 
 use super::{
     occurrences::count_from,
-    runs::{begin_run, store_schedule},
+    runs::{begin_run, end_run, store_schedule},
 };
 use std::sync::Arc;
 use swarm_state::{Change, Object, ScheduleState, Service};
 use swarm_types::{
     ServiceSpec, Timestamp,
-    schedule::{SCHEDULE_LABEL, SchedulePolicy, is_scheduled, timezone_of},
+    schedule::{RunState, SCHEDULE_LABEL, SchedulePolicy, is_scheduled, timezone_of},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -78,6 +78,15 @@ pub fn suspend_job(service: &Service, suspends: bool, now: Timestamp) -> Result<
     }
     schedule.is_suspended = suspends;
     Ok(to_change(service, schedule, now))
+}
+
+/// Suspends the schedule, and fails its active runs for `reason`. Returns `None` for a service without a schedule.
+#[must_use]
+pub fn stop_schedule(service: &Service, reason: &str, now: Timestamp) -> Option<Change> {
+    let stored = service.schedule.as_deref()?;
+    let mut schedule = ScheduleState { is_suspended: true, ..stored.clone() };
+    stored.active.keys().for_each(|number| end_run(&mut schedule, *number, RunState::Failed, reason.to_owned(), now));
+    Some(to_change(service, schedule, now))
 }
 
 fn require_schedule(service: &Service) -> Result<ScheduleState, RunError> {

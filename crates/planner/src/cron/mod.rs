@@ -16,6 +16,6 @@ mod status;
 
 pub use checks::{ScheduleError, check_schedule_spec};
 pub(crate) use commands::follow_spec;
-pub use commands::{RunError, run_job, runs_on_update, suspend_job};
+pub use commands::{RunError, run_job, runs_on_update, stop_schedule, suspend_job};
 pub use occurrences::is_suspended;
 pub use status::{next_run_at, schedule_status};

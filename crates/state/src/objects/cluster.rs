@@ -1,6 +1,6 @@
 //! Defines the cluster object, with its keys and its epoch.
 
-use crate::{AcmeAccount, KeyedChain};
+use crate::{AcmeAccount, KeyedChain, Rehearsal};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{ClusterId, NodeId, Release, RemoteManager, Swarm, Timestamp, Version};
@@ -41,6 +41,8 @@ pub struct Cluster {
     /// The time of the last `swarm restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<Rehearsal>,
     /// The time at which a client last reported a saved backup. Only the metrics use it, so an older manager may drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backed_up_at: Option<Timestamp>,
@@ -132,6 +134,7 @@ impl Cluster {
             former_managers: Vec::new(),
             superseded_by: None,
             restored_at: None,
+            rehearsal: None,
             backed_up_at: None,
             route_ca: None,
             acme_account: None,

@@ -3,11 +3,13 @@
 mod cluster;
 mod network;
 mod node;
+mod rehearsal;
 mod service;
 mod task;
 
 pub use cluster::*;
 pub use network::*;
 pub use node::*;
+pub use rehearsal::*;
 pub use service::*;
 pub use task::*;

@@ -37,6 +37,18 @@ pub struct BackupHeader {
     pub configs: usize,
 }
 
+/// Starts the cluster of the newest backup in a target, with its volumes and images.
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct ClusterRestore {
+    /// It replaces the target that the backup has stored.
+    pub target: BackupTarget,
+    pub key: BackupKey,
+    /// Makes the cluster a rehearsal that runs only these stacks. The list may be empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<std::collections::BTreeSet<String>>,
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum BackupHeaderError {
     #[error("could not read the backup")]
