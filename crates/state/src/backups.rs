@@ -39,6 +39,9 @@ pub struct BackupSource {
     pub is_retired: bool,
     /// Oldest first. Each was uploaded completely.
     pub snapshots: Vec<BackupSnapshot>,
+    /// The contents of the newest snapshot of [`BackupSubject::Images`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<SavedImage>,
     pub last_backup: Option<BackupAttempt>,
     pub last_verification: Option<BackupAttempt>,
     pub last_prune: Option<BackupAttempt>,
@@ -56,6 +59,17 @@ pub enum BackupSubject {
     /// The images that no registry has.
     Images,
     Data(DataLocation),
+}
+
+/// An image in the archive of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedImage {
+    /// A repository with a tag, or with the digest of a config.
+    pub name: String,
+    /// That of the node that had the tag, because a tag may name one image per architecture. Empty for a digest.
+    pub architecture: String,
+    /// The bytes of the archive that describe the image.
+    pub description: std::ops::Range<u64>,
 }
 
 /// A volume or a bind on one node.
@@ -139,6 +153,7 @@ impl BackupSource {
             created_at: now,
             is_retired: false,
             snapshots: Vec::new(),
+            images: Vec::new(),
             last_backup: None,
             last_verification: None,
             last_prune: None,
