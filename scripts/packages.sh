@@ -32,7 +32,7 @@ if [ ! "$bin_dir" ]; then
 	sh scripts/web.sh
 	triple=$(uname -m)-unknown-linux-gnu
 	cargo zigbuild --locked --profile dist --target "$triple.$glibc" --package swarm-cli --package swarm-agent --package swarm-manager \
-		--package swarm-proxy
+		--package swarm-proxy --package swarm-backup
 	bin_dir=${CARGO_TARGET_DIR:-target}/$triple/dist
 fi
 
@@ -42,7 +42,7 @@ if grep -qF swarm-web-stub "$bin_dir/swarm-manager"; then
 fi
 
 rm -rf "$out"
-install -D -t "$root/usr/bin" "$bin_dir/swarm" "$bin_dir/swarm-agent" "$bin_dir/swarm-manager" "$bin_dir/swarm-proxy"
+for program in swarm swarm-agent swarm-manager swarm-proxy swarm-backup; do install -D -t "$root/usr/bin" "$bin_dir/$program"; done
 install -D -t "$root/usr/lib/swarm" packaging/lifecycle.sh
 install -D -m 644 -t "$root/usr/lib/systemd/system" packaging/systemd/swarm-* packaging/systemd/swarm.slice
 install -D -m 644 -t "$root/usr/lib/tmpfiles.d" packaging/systemd/swarm.conf

@@ -17,7 +17,7 @@ optimized=$target/optimized
 build_optimized() {
 	build_programs --config .config/optimized.toml && (
 		cd "$target/debug" &&
-			install -D -t "$optimized" swarm swarm-agent swarm-manager swarm-proxy swarm-simulation testbed cluster-tests chaos
+			install -D -t "$optimized" swarm swarm-agent swarm-manager swarm-proxy swarm-backup swarm-simulation testbed cluster-tests chaos
 	)
 }
 

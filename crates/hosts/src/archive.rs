@@ -5,7 +5,7 @@ use flate2::write::GzEncoder;
 use std::io;
 use std::path::Path;
 
-pub(crate) const PROGRAMS: [&str; 4] = ["swarm", "swarm-agent", "swarm-manager", "swarm-proxy"];
+pub(crate) const PROGRAMS: [&str; 5] = ["swarm", "swarm-agent", "swarm-manager", "swarm-proxy", "swarm-backup"];
 
 macro_rules! packaging_file {
     ($path:literal) => {

@@ -35,7 +35,7 @@ pub struct AgentOptions {
     pub docker_host: Option<String>,
     pub extra_args: Vec<String>,
     pub env: Vec<(String, String)>,
-    /// The directory of `swarm-agent`, `swarm-manager` and `swarm-proxy`. The default is [`bin_dir`].
+    /// The directory of `swarm-agent` and of the programs that it starts. The default is [`bin_dir`].
     pub bin_dir: Option<PathBuf>,
 }
 

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const STANDARD_PATHS_SCRIPT: &str = r#"
 # The build may be in a home directory that `ops` cannot enter.
 mount --mkdir --bind "$1" /run/swarm-build
-for program in swarm swarm-agent swarm-manager swarm-proxy; do ln -sf "/run/swarm-build/$program" /usr/bin; done
+for program in swarm swarm-agent swarm-manager swarm-proxy swarm-backup; do ln -sf "/run/swarm-build/$program" /usr/bin; done
 mkdir -p /var/lib/swarm /run/swarm
 mount --bind "$2" /var/lib/swarm
 [ -e /run/swarm/swarm.sock ] || ln -s "$3" /run/swarm/swarm.sock
