@@ -36,6 +36,24 @@ fetch_ntfy() {
 	install_programs . ntfy
 }
 
+# The restic of Debian 12 has one exit code for all errors, and is too old for the benchmark.
+fetch_restic() {
+	unpack_newest restic "bin/restic version"
+	install_programs . restic
+}
+
+# An S3 server. These are the packages that its S3 needs; `moto[server]` would add those of all other services of AWS.
+fetch_moto() {
+	/usr/bin/python3 -m venv .
+	bin/python -m pip install --quiet --disable-pip-version-check --no-compile --no-deps \
+		blinker==1.9.0 boto3==1.45.11 botocore==1.45.11 certifi==2026.10.19.post1 cffi==2.1.1 charset-normalizer==3.5.3 click==8.5.1 \
+		cryptography==51.0.1 Flask==3.1.3 flask-cors==6.1.0 idna==3.22 itsdangerous==2.2.0 Jinja2==3.1.6 jmespath==1.1.0 \
+		MarkupSafe==3.0.4 moto==5.2.5 py-partiql-parser==0.6.3 pycparser==3.12 python-dateutil==4.0.0 PyYAML==6.0.5 requests==2.34.2 \
+		responses==0.26.3 s3transfer==0.19.5 tzdata==2026.6 urllib3==2.8.1 Werkzeug==3.1.9 xmltodict==1.1.1
+	# This compiles only the modules that the server imports.
+	bin/python -c 'import moto.server; moto.server.create_backend_app("s3")'
+}
+
 fetch_sshd() {
 	unpack_with_libraries openssh-server sudo
 	tar -c -f sshd.tar -C scratch --owner 0 --group 0 usr

@@ -57,7 +57,7 @@ run_test() {
 # A background command would ignore SIGINT. A failed download does not stop the others.
 download() {
 	result=0
-	env --default-signal sh scripts/fetch.sh oldest-docker newest-docker sshd ntfy balancers python-clients dockerode || result=$?
+	env --default-signal sh scripts/fetch.sh oldest-docker newest-docker sshd ntfy balancers python-clients dockerode restic moto || result=$?
 	[ "$result" -le 1 ] || return "$result"
 	# shellcheck disable=SC2046 # One argument for each image.
 	env --default-signal sh examples/images.sh --make $(ls examples/images) && return "$result"

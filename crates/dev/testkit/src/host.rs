@@ -19,7 +19,7 @@ use crate::http::{Request, Response};
 use crate::network::switch::{Switch, connect_from, enter, netns_path};
 use crate::output::{Output, run};
 use crate::process::{self, Process};
-use crate::tools::{DockerRelease, default_docker_client};
+use crate::tools::{DockerRelease, default_docker_client, tool_dir};
 use crate::{images, wait};
 
 const INIT_SCRIPT: &str = include_str!("scripts/host_init.sh");
@@ -132,7 +132,7 @@ impl Host {
 
     /// Returns a command that runs inside the host, as root in `/`. The command fails if the host is off.
     ///
-    /// Our binaries and the newest docker client are first in `PATH`. The user's environment is not inherited.
+    /// Our binaries, the newest docker client and restic are first in `PATH`. The user's environment is not inherited.
     #[must_use]
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let init = self.power().as_ref().map_or(0, |power| power.init);
@@ -406,8 +406,8 @@ impl Host {
     /// Returns the `PATH` of commands on a host.
     #[must_use]
     pub fn path() -> String {
-        let ours: String =
-            [bin_dir(), DockerRelease::Newest.client_dir()].iter().flatten().map(|dir| format!("{}:", dir.display())).collect();
+        let dirs = [bin_dir(), DockerRelease::Newest.client_dir(), tool_dir("restic")];
+        let ours: String = dirs.iter().flatten().map(|dir| format!("{}:", dir.display())).collect();
         ours + "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
     }
 
