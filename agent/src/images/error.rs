@@ -32,6 +32,8 @@ pub(crate) enum ImageError {
     /// The start of the text fits into the table of tasks.
     #[error("--image-sharing is not on, and only the worker {hostname} has the image {name}; build or load it on a manager")]
     OnlyOnWorker { name: String, hostname: String },
+    #[error("wrong architecture: the swarm has the image {name} only for {architecture}; constrain the service with node.platform.arch")]
+    OtherArchitecture { name: String, architecture: String },
     #[error("the description of the image is invalid")]
     Manifest(#[from] serde_json::Error),
     #[error(transparent)]
@@ -52,7 +54,8 @@ impl ImageError {
             Self::Manager(RpcError::Status { status, .. }) => *status == StatusCode::TOO_MANY_REQUESTS,
             Self::Manager(error) => !matches!(error, RpcError::Codec { .. }),
             Self::Engine(_) | Self::Missing(_) | Self::Busy | Self::Source(_) | Self::Broken | Self::Digest(_) => false,
-            Self::Manifest(_) | Self::Io(_) | Self::Fetch { .. } | Self::WrongImage(_) | Self::OnlyOnWorker { .. } => false,
+            Self::Manifest(_) | Self::Io(_) | Self::Fetch { .. } | Self::WrongImage(_) => false,
+            Self::OnlyOnWorker { .. } | Self::OtherArchitecture { .. } => false,
         }
     }
 }

@@ -34,7 +34,8 @@ pub(super) enum Choice<'a> {
 /// Chooses the image that `name` stands for.
 ///
 /// # Errors
-/// [`ImageError::OnlyOnWorker`] if the only tag is one that does not count.
+/// [`ImageError::OnlyOnWorker`] if the only tag is one that does not count, and [`ImageError::OtherArchitecture`] if this host
+/// can run none of the builds.
 pub(super) fn choose_image<'a>(name: &'a ImageName, search: &'a FindImageResponse, purpose: Purpose<'a>) -> Result<Choice<'a>, ImageError> {
     let offered = search.sources.first();
     let without_source = || match search.ignored_worker.clone() {
@@ -46,7 +47,10 @@ pub(super) fn choose_image<'a>(name: &'a ImageName, search: &'a FindImageRespons
         Purpose::Container { has_copy } => match offered.filter(|offered| offered.copy.has_name || !has_copy) {
             Some(source) => Ok(Choice::Source(name, source)),
             None if has_copy || name.has_registry() => Ok(Choice::NoSource),
-            None => without_source(),
+            None => match search.other_architecture.clone() {
+                Some(architecture) => Err(ImageError::OtherArchitecture { name: name.to_string(), architecture }),
+                None => without_source(),
+            },
         },
         Purpose::Client { kind, own, deployed } => {
             let own = own.filter(|_| search.is_sharing_on);
@@ -108,6 +112,7 @@ mod tests {
             sources: sources(facts, "other"),
             is_incomplete: facts.contains("silent"),
             ignored_worker: facts.contains("worker").then(String::new),
+            other_architecture: facts.contains("arm64").then(|| "arm64".to_owned()),
             recorded_configs: facts.contains("recorded").then(String::new).into_iter().collect(),
             ..FindImageResponse::default()
         };
@@ -118,6 +123,7 @@ mod tests {
             }
             Ok(Choice::LocateDeployed) => "locate".to_owned(),
             Ok(Choice::NoSource) => "none".to_owned(),
+            Err(ImageError::OtherArchitecture { architecture, .. }) => format!("only for {architecture}"),
             Err(_) => "only on a worker".to_owned(),
         }
     }
@@ -168,6 +174,8 @@ mod tests {
             ("shop", false, "silent", "none"),
             ("shop", false, "worker", "only on a worker"),
             ("shop", true, "worker", "none"),
+            ("shop", false, "arm64", "only for arm64"),
+            ("shop", false, "arm64 other:tag:1", "other:tag:1"),
             ("registry.example/shop", false, "worker", "none"),
         ] {
             let choice = describe_choice(&ImageName::parse(image).unwrap(), facts, Purpose::Container { has_copy });

@@ -261,6 +261,9 @@ pub struct FindImageResponse {
     pub deployed: BTreeSet<ImageName>,
     /// The hostname of a worker whose tag does not count. Set only if there is no source.
     pub ignored_worker: Option<String>,
+    /// The architecture of a build that the caller cannot run. It explains why there is no source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_architecture: Option<String>,
     /// The hostname of another node that pulls the image for the cluster.
     pub puller: Option<String>,
     /// The digests of the configs that a manager has read from the registry's manifest. Set for [`FindImageRequest::service`],

@@ -148,7 +148,9 @@ impl ImagePuller {
                     format!("{}; waiting for a manager to search the other nodes", failure.describe(&format!("No such image: {image}")));
                 return Err(ExecutorError::Transient { what, source: Some(Box::new(error)) });
             }
-            Err(error @ (ImageError::Fetch { .. } | ImageError::OnlyOnWorker { .. })) => failure.with_cause(chain(&error)),
+            Err(error @ (ImageError::Fetch { .. } | ImageError::OnlyOnWorker { .. } | ImageError::OtherArchitecture { .. })) => {
+                failure.with_cause(chain(&error))
+            }
             Err(error) => failure.with_note(&chain(&error)),
         };
         let task = config.task_id;

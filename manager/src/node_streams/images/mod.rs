@@ -67,11 +67,13 @@ impl NodeStreams {
         check_caller(&state, caller, &name, grant.as_ref())?;
         let query = ImageQuery::new(&name, accepts_registry_digest).for_search(kind);
         let is_client = matches!(kind, SearchKind::ForClient | SearchKind::ForService) && role_of(&state, caller) == Role::Manager;
-        let filter = SourceFilter { name: &query.name, caller, accepts_any_platform: is_client, is_for_registry };
+        let is_for_task = matches!(kind, SearchKind::ForTask | SearchKind::ForRestrictedTask);
+        let filter = SourceFilter { name: &query.name, caller, accepts_any_platform: is_client, is_for_task, is_for_registry };
         let select = |mut response: FindImageResponse| {
             // Only the record of a service verifies an image that a worker has pulled.
             response.sources.retain(|it| !accepts_registry_digest || !it.copy.has_name || role_of(&state, it.node) == Role::Manager);
             response.sources.shuffle(&mut rand::rng());
+            response.other_architecture = filter.find_other_architecture(&state, &response.sources);
             FindImageResponse { sources: filter.select(&state, response.sources), ..response }
         };
         // A client may have built the image a moment ago.
@@ -82,7 +84,7 @@ impl NodeStreams {
             let records = state.services().flat_map(|service| digests().filter_map(|digest| service.image_configs.get(digest)));
             response.recorded_configs = records.flatten().cloned().collect();
         }
-        if response.sources.is_empty() && accepts_registry_digest && matches!(kind, SearchKind::ForTask | SearchKind::ForRestrictedTask) {
+        if response.sources.is_empty() && accepts_registry_digest && is_for_task {
             match puller(&state, caller, &query.name).filter(|node| *node != caller) {
                 Some(node) => response.puller = Some(state.hostname(node)),
                 // The puller may have finished after the start of a shared search.

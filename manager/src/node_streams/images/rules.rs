@@ -57,6 +57,8 @@ pub(super) struct SourceFilter<'a> {
     pub(super) name: &'a ImageName,
     pub(super) caller: NodeId,
     pub(super) accepts_any_platform: bool,
+    /// Otherwise a digest may name a build that the caller only inspects, or runs in an emulator.
+    pub(super) is_for_task: bool,
     /// Whether the digest is a registry's, which needs a trusted source.
     pub(super) is_for_registry: bool,
 }
@@ -66,7 +68,8 @@ impl SourceFilter<'_> {
     pub(super) fn select(&self, state: &State, mut sources: Vec<ImageSource>) -> Vec<ImageSource> {
         let architecture = |node| state.node(node).map(|node| &node.api.description.platform.architecture);
         sources.retain(|source| {
-            let fits = self.accepts_any_platform || !source.is_trusted || architecture(source.node) == architecture(self.caller);
+            let is_from_like_node = || !source.is_trusted || architecture(source.node) == architecture(self.caller);
+            let fits = self.accepts_any_platform || self.runs_build(state, source).unwrap_or_else(is_from_like_node);
             fits && (source.node != self.caller || self.name.digest().is_none())
         });
         if self.is_for_registry && !sources.iter().any(|source| source.is_trusted) {
@@ -79,6 +82,19 @@ impl SourceFilter<'_> {
         }
         sources.truncate(SOURCES_MAX);
         sources
+    }
+
+    /// Returns the architecture of a build that the caller cannot run.
+    pub(super) fn find_other_architecture(&self, state: &State, sources: &[ImageSource]) -> Option<String> {
+        let source = sources.iter().find(|source| self.runs_build(state, source) == Some(false))?;
+        Some(source.copy.platform.architecture.clone())
+    }
+
+    /// Returns `None` unless the platform of a build decides. A node does not report whether it runs images of 32 bits.
+    fn runs_build(&self, state: &State, ImageSource { copy, is_trusted, .. }: &ImageSource) -> Option<bool> {
+        let is_comparable = !copy.is_in_registry && matches!(copy.platform.architecture.as_str(), "amd64" | "arm64");
+        let caller = state.node(self.caller).filter(|_| is_comparable && (*is_trusted || self.is_for_task))?;
+        Some(swarm_planner::runs_on(std::slice::from_ref(&copy.platform), &caller.api.description.platform))
     }
 }
 
@@ -272,6 +288,25 @@ mod tests {
     }
 
     #[test]
+    fn a_task_gets_only_a_build_for_the_architecture_of_its_node() {
+        for (image, is_for_task, architecture, fits) in [
+            ("shop", true, "amd64", true),
+            ("shop", true, "386", true),
+            ("shop", true, "arm64", false),
+            ("shop@1", true, "arm64", false),
+            ("shop@1", false, "arm64", true),
+        ] {
+            let filter =
+                SourceFilter { name: &name(image), caller: node(2), accepts_any_platform: false, is_for_task, is_for_registry: false };
+            let mut build = ImageSource { is_trusted: image == "shop", ..source(1) };
+            build.copy.platform = Platform { architecture: architecture.into(), os: "linux".into() };
+            let sources = vec![build];
+            assert_eq!(filter.find_other_architecture(&state(), &sources).as_deref(), (!fits).then_some(architecture), "{image}");
+            assert_eq!(filter.select(&state(), sources).len(), usize::from(fits), "{image} {architecture}");
+        }
+    }
+
+    #[test]
     fn a_caller_gets_the_sources_that_it_can_use_in_order() {
         // Node 6 is unknown, so it has another architecture than all others.
         for (image, caller, accepts_any_platform, is_for_registry, trusted, expected) in [
@@ -284,7 +319,8 @@ mod tests {
             ("shop@1", 4, false, true, &[], &[]),
             ("shop@1", 6, false, true, &[1], &[]),
         ] {
-            let filter = SourceFilter { name: &name(image), caller: node(caller), accepts_any_platform, is_for_registry };
+            let filter =
+                SourceFilter { name: &name(image), caller: node(caller), accepts_any_platform, is_for_task: true, is_for_registry };
             let sources = [2, 1, 3].map(|number| ImageSource { is_trusted: trusted.contains(&number), ..source(number) });
             let selected = Vec::from_iter(filter.select(&state(), sources.into()).iter().map(|source| source.node));
             assert_eq!(selected, Vec::from_iter(expected.iter().copied().map(node)), "{image} {caller} {trusted:?}");
