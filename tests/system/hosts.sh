@@ -68,7 +68,7 @@ runs_build() {
 }
 
 check_add() {
-	set -- --package "$package" ops@h1 ops@h2 ops@h3
+	set -- --package "$package_dir" ops@h1 ops@h2 ops@h3
 	host add --dry-run "$@"
 	on_all '[ ! -e /usr/bin/swarm ]' || fail "the dry run has installed Swarm"
 	# Another apt holds the lock of dpkg until the installation has run into it.

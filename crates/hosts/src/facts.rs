@@ -25,6 +25,8 @@ pub struct HostFacts {
     pub unprivileged_login: Option<String>,
     /// Equal for two logins to one host.
     pub(crate) identity: String,
+    /// As `uname -m` prints it.
+    pub(crate) architecture: String,
     /// `ID` of `/etc/os-release`.
     pub(crate) distribution: String,
     pub(crate) programs: BTreeSet<String>,
@@ -119,6 +121,7 @@ pub(crate) fn parse_facts(output: &str, client_time: RangeInclusive<i64>) -> Hos
             }
             ("hostname", name) => facts.hostname = name.into(),
             ("identity", identity) => facts.identity = identity.into(),
+            ("architecture", name) => facts.architecture = name.into(),
             ("distribution", id) => facts.distribution = id.into(),
             ("program", name) => drop(facts.programs.insert(name.into())),
             ("systemd", _) => facts.has_systemd = true,

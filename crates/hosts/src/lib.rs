@@ -19,6 +19,7 @@ mod host;
 pub mod maintenance;
 mod membership;
 mod package;
+mod package_folder;
 mod probe;
 mod requirements;
 mod roles;

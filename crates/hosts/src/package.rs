@@ -5,17 +5,22 @@ use crate::error::HostError;
 use crate::facts::{HostFacts, PackageFormat};
 use crate::host::{Host, SCRIPT_TIMEOUT};
 use crate::membership::{read_info, retry};
+use crate::package_folder::PackageFolder;
 use crate::shell::{Session, read_line, with_timeout};
-use std::path::Path;
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use swarm_client::quote;
 
 /// Applies to an upload and to each step of an installation. It covers a slow link and ten minutes of waiting for dpkg's lock.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(1800);
 
-pub struct Package {
-    format: PackageFormat,
-    bytes: Vec<u8>,
+/// One file for all hosts, or a folder with a file for each kind of host.
+pub struct Package(PackageSource);
+
+enum PackageSource {
+    File(PackageFormat, Vec<u8>),
+    Folder(PathBuf, PackageFolder),
 }
 
 /// A package whose programs run on the host. Dropping it removes the temporary directory.
@@ -31,41 +36,65 @@ pub struct StagedPackage {
 }
 
 impl Package {
-    /// Reads `file`, or else packs the programs beside the running one.
+    /// Reads a file or a folder, or else packs the programs beside the running one.
     pub fn locate(file: Option<&Path>) -> Result<Self, HostError> {
         let Some(file) = file else { return Self::from_own_programs() };
+        if file.is_dir() {
+            return Self::from_folder(file);
+        }
         let formats = [PackageFormat::Deb, PackageFormat::Rpm, PackageFormat::Archive];
         let format = formats.into_iter().find(|format| file.to_string_lossy().ends_with(format.extension()));
-        let format = format.ok_or_else(|| HostError::new(file.display(), "a package must be a .deb, an .rpm or a .tar.gz"))?;
-        Ok(Self { format, bytes: std::fs::read(file).map_err(|error| HostError::new(file.display(), error))? })
+        let format =
+            format.ok_or_else(|| HostError::new(file.display(), "a package must be a .deb, an .rpm or a .tar.gz, or a folder of them"))?;
+        Ok(Self(PackageSource::File(format, read_file(file)?)))
+    }
+
+    fn from_folder(path: &Path) -> Result<Self, HostError> {
+        let list_names = || -> std::io::Result<Vec<String>> {
+            path.read_dir()?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        };
+        let names = list_names().map_err(|error| HostError::new(path.display(), error))?;
+        let folder = PackageFolder::from_names(&names).map_err(|problem| HostError::new(path.display(), problem))?;
+        Ok(Self(PackageSource::Folder(path.into(), folder)))
     }
 
     fn from_own_programs() -> Result<Self, HostError> {
         let mut directory = std::env::current_exe().map_err(|error| HostError::new("could not find this program", error))?;
         directory.pop();
         if let Some(missing) = PROGRAMS.iter().find(|program| !directory.join(program).is_file()) {
-            return Err(HostError::new(directory.display(), format!("{missing} is missing; name a .deb, .rpm or .tar.gz with --package")));
+            return Err(HostError::new(directory.display(), format!("{missing} is missing; name a folder of packages with --package")));
         }
         let bytes = pack_programs(&directory).map_err(|error| HostError::new(directory.display(), error))?;
-        Ok(Self { format: PackageFormat::Archive, bytes })
+        Ok(Self(PackageSource::File(PackageFormat::Archive, bytes)))
     }
 
     /// Fails if the format, the architecture or the C library does not fit the host.
     pub async fn stage(&self, host: &Host, facts: &HostFacts) -> Result<StagedPackage, HostError> {
-        check_format(self.format, facts).map_err(|problem| host.error(problem))?;
+        let (format, bytes) = match &self.0 {
+            PackageSource::File(format, bytes) => (*format, Cow::Borrowed(bytes.as_slice())),
+            PackageSource::Folder(path, folder) => {
+                let file = folder.choose_file(facts).map_err(|problem| host.error(problem))?;
+                (file.format, Cow::Owned(read_file(&path.join(&file.name))?))
+            }
+        };
+        check_format(format, facts).map_err(|problem| host.error(problem))?;
         let create_directory = async {
             let mut owner = host.start(include_str!("scripts/temporary_directory.sh")).await?;
             Ok((quote(&read_line(&mut owner).await?), owner))
         };
         let (directory, owner) = with_timeout(SCRIPT_TIMEOUT, create_directory).await.map_err(|error| host.error(error))?;
-        let file = format!("swarm{}", self.format.extension());
+        let file = format!("swarm{}", format.extension());
         let script = format!("cd {directory}; exec 9<.; flock 9; file={file}\n{}", include_str!("scripts/unpack.sh"));
-        let output = host.run_with(&script, &self.bytes, INSTALL_TIMEOUT).await?;
+        let output = host.run_with(&script, &bytes, INSTALL_TIMEOUT).await?;
         let output = String::from_utf8_lossy(&output);
         let (version, state) = output.trim().split_once(' ').ok_or_else(|| host.error("the package reports no version"))?;
         let is_installed = state == "installed";
         Ok(StagedPackage { version: version.into(), is_installed, host: host.clone(), directory, file, _directory_owner: owner })
     }
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, HostError> {
+    std::fs::read(path).map_err(|error| HostError::new(path.display(), error))
 }
 
 fn check_format(format: PackageFormat, facts: &HostFacts) -> Result<(), String> {

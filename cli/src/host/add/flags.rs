@@ -30,8 +30,8 @@ pub(crate) struct AddArgs {
     /// Do not join the swarm of the current context
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(super) new: Option<bool>,
-    /// The .deb, .rpm or .tar.gz to install (default: the programs beside this one)
-    #[arg(long, value_name = "file")]
+    /// A .deb, .rpm or .tar.gz, or their folder (default: the programs beside this one)
+    #[arg(long, value_name = "path")]
     pub(super) package: Option<PathBuf>,
     /// Role of the new nodes ("worker", "manager") (default: three managers, then workers)
     #[arg(long, value_name = "string", value_parser = parse_role)]

@@ -17,8 +17,8 @@ use swarm_hosts::{Host, Package, StagedPackage, for_each_host, observe_system};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpgradeArgs {
-    /// The .deb, .rpm or .tar.gz to install (default: the programs beside this one)
-    #[arg(long, value_name = "file")]
+    /// A .deb, .rpm or .tar.gz, or their folder (default: the programs beside this one)
+    #[arg(long, value_name = "path")]
     package: Option<PathBuf>,
     /// Accept a package that is older than the version on a host
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]

@@ -6,6 +6,7 @@ if [ "$(uname -s)" != Linux ]; then
 fi
 echo "time=$(date +%s)"
 echo "hostname=$(uname -n)"
+echo "architecture=$(uname -m)"
 # Cloned machines share their machine id, and containers share their boot id.
 echo "identity=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
 [ ! -e /etc/os-release ] || (set +u && . /etc/os-release && echo "distribution=$ID")
