@@ -17,6 +17,8 @@ const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 pub(crate) const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
 /// More output of a script is an error.
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
+/// `OPEN_MAX`. macOS has no hard limit, and may reject a higher soft one.
+const MACOS_OPEN_FILES_MAX: u64 = 10240;
 
 /// This machine or an ssh destination. The connection closes with the last clone of the host and of its clients.
 #[derive(Clone)]
@@ -42,7 +44,7 @@ impl Host {
     pub async fn connect_all(destinations: &[Destination]) -> Vec<Result<Self, HostError>> {
         // Each host needs about twenty descriptors. If the limit stays, the error appears when a process starts.
         let limit = getrlimit(Resource::Nofile);
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum.or(Some(MACOS_OPEN_FILES_MAX)), ..limit });
         let attempts = for_each_host(destinations, |destination| Shell::connect(destination, false)).await;
         let mut hosts = Vec::new();
         for (destination, attempt) in destinations.iter().zip(attempts) {
