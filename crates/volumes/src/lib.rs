@@ -15,12 +15,14 @@ mod tree;
 mod archive;
 pub mod backup;
 mod copy;
+mod frozen;
 mod node;
 
 #[cfg(test)]
 mod tests;
 
 pub use error::VolumeError;
+pub use frozen::{FrozenContents, FrozenCopy, FrozenEntries, FrozenEntry, FrozenFiles};
 pub use messages::{CHUNK_BYTES, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request, STREAM_PATH, check_name};
 pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory, import_staging_name, last_sent_attempt,

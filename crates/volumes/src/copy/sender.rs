@@ -4,9 +4,8 @@ use super::{SMALL_FILE_BYTES_MAX, WINDOW_BLOCKS, stamp};
 use crate::{
     error::{Result, VolumeError},
     messages::{CHUNK_BYTES, Channel, CopyMessage, FileVersion, Pass, StagedState},
-    tree::{Digest, Entry, Fingerprint, Inode, digest, read_padded, walk},
+    tree::{Digest, Entry, Fingerprint, Inode, digest, next_extent, read_padded, walk},
 };
-use rustix::{fs::SeekFrom, io::Errno};
 use std::{fs::File, mem::take, ops::Range, path::Path, time::SystemTime};
 
 /// A batch costs one round trip, and holds a descriptor for each file.
@@ -91,16 +90,6 @@ fn send_file(channel: &mut dyn Channel, inode: &Inode, state: StagedState, now: 
     }
     send_window(channel, &file, &window, state)?;
     channel.send_copy(CopyMessage::EndOfFile { is_stamp_reliable })
-}
-
-/// Returns the first part of `rest` that is no hole, or an empty range at its end.
-fn next_extent(file: &File, rest: Range<u64>) -> Result<Range<u64>> {
-    let seek = |position| match rustix::fs::seek(file, position) {
-        Err(Errno::NXIO) => Ok(rest.end),
-        found => found,
-    };
-    let start = seek(SeekFrom::Data(rest.start))?.min(rest.end);
-    Ok(start..seek(SeekFrom::Hole(start))?.max(start + 1).min(rest.end))
 }
 
 fn send_window(channel: &mut dyn Channel, file: &File, window: &[Range<u64>], state: StagedState) -> Result {

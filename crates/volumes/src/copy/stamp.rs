@@ -30,7 +30,7 @@ pub(super) fn version_of(metadata: &Metadata, boot_id: &str) -> FileVersion {
 }
 
 /// The caller reads the contents afterwards.
-pub(super) fn is_reliable(file: &File, metadata: &Metadata, pass_started_at: SystemTime) -> io::Result<bool> {
+pub(crate) fn is_reliable(file: &File, metadata: &Metadata, pass_started_at: SystemTime) -> io::Result<bool> {
     let started_at = pass_started_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
     Ok(metadata.ctime() <= started_at - SETTLE_SECONDS
         && RELIABLE_FILE_SYSTEMS.contains(&(rustix::fs::fstatfs(file)?.f_type as u32))

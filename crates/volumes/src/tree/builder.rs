@@ -101,3 +101,10 @@ pub fn require_space(path: &Path) -> Result {
     let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVED_BYTES && disk.f_bavail < disk.f_blocks / 20;
     if is_full || disk.f_favail < disk.f_files / 100 { Err(refused("the disk is nearly full")) } else { Ok(()) }
 }
+
+/// Returns how much a copy may write before [`require_space`] fails.
+pub(crate) fn usable_bytes(path: &Path) -> Result<u64> {
+    let disk = rustix::fs::statvfs(path)?;
+    let reserved = RESERVED_BYTES.min((disk.f_blocks / 20).saturating_mul(disk.f_frsize));
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserved))
+}

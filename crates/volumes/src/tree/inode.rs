@@ -3,11 +3,15 @@
 //! A lookup takes one name and follows no link. Every other access goes through `/proc/self/fd`, so it reaches the inspected inode even
 //! if a container has replaced the name. `openat2` would need Linux 5.6, and covers neither extended attributes nor devices.
 
-use rustix::fs::{Mode, OFlags};
+use rustix::{
+    fs::{Mode, OFlags, SeekFrom},
+    io::Errno,
+};
 use std::{
     ffi::OsStr,
     fs::{File, Metadata},
     io,
+    ops::Range,
     os::{
         fd::{AsRawFd as _, OwnedFd},
         unix::{ffi::OsStrExt as _, fs::FileExt as _},
@@ -37,7 +41,7 @@ impl Inode {
         Ok(Self { handle: self.handle.try_clone()?, metadata: self.metadata.clone() })
     }
 
-    pub(super) fn child(&self, name: &[u8]) -> io::Result<Self> {
+    pub(crate) fn child(&self, name: &[u8]) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         Self::new(rustix::fs::openat(&self.handle, self.check_child(name)?, flags, Mode::empty())?)
     }
@@ -48,7 +52,7 @@ impl Inode {
         inode.metadata.is_file().then(|| inode.open().ok())?
     }
 
-    pub(super) fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.handle.as_raw_fd()).into()
     }
 
@@ -76,10 +80,20 @@ impl Inode {
 }
 
 /// Returns zeros beyond the end of a file that has shrunk.
-pub(crate) fn read_padded(file: &File, range: &std::ops::Range<u64>) -> io::Result<Vec<u8>> {
+pub(crate) fn read_padded(file: &File, range: &Range<u64>) -> io::Result<Vec<u8>> {
     let mut data = vec![0; (range.end - range.start) as usize];
     match file.read_exact_at(&mut data, range.start) {
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
         _ => Ok(data),
     }
+}
+
+/// Returns the first part of `rest` that is no hole, or an empty range at its end.
+pub(crate) fn next_extent(file: &File, rest: Range<u64>) -> io::Result<Range<u64>> {
+    let seek = |position| match rustix::fs::seek(file, position) {
+        Err(Errno::NXIO) => Ok(rest.end),
+        found => found,
+    };
+    let start = seek(SeekFrom::Data(rest.start))?.min(rest.end);
+    Ok(start..seek(SeekFrom::Hole(start))?.max(start + 1).min(rest.end))
 }

@@ -5,8 +5,9 @@ mod entry;
 mod inode;
 mod walk;
 
+pub(crate) use builder::usable_bytes;
 pub use builder::{TreeBuilder, require_space};
 pub(crate) use entry::Time;
 pub use entry::{Attributes, Entry, Kind};
-pub(crate) use inode::{Inode, read_padded};
-pub(crate) use walk::{Digest, Fingerprint, digest, short_hex, walk};
+pub(crate) use inode::{Inode, next_extent, read_padded};
+pub(crate) use walk::{DEPTH_MAX, Digest, Fingerprint, digest, short_hex, walk};

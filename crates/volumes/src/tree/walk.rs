@@ -12,7 +12,7 @@ use std::{
 use swarm_files::ignore_not_found;
 
 /// Bounds the stack and the open descriptors. A deeper tree fails the operation.
-pub(super) const DEPTH_MAX: usize = 200;
+pub(crate) const DEPTH_MAX: usize = 200;
 
 pub(crate) type Digest = serde_bytes::ByteArray<32>;
 type Visitor<'a> = dyn FnMut(&[u8], &Inode) -> Result + 'a;

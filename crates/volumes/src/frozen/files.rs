@@ -1,0 +1,114 @@
+//! Owns the files of a copy, and checks the space for them.
+
+use super::{
+    contents::{CancelCheck, ContentStore, LARGE_FILE_BYTES_MIN, descriptor_path},
+    manifest::ManifestReader,
+    pass::{CopyPass, SourceTree},
+    reader::FrozenCopy,
+};
+use crate::{
+    error::{Result, refused},
+    tree::{usable_bytes, walk},
+};
+use rustix::fs::{Mode, OFlags};
+use std::{
+    collections::BTreeMap,
+    fs::{File, Metadata},
+    io::{BufWriter, Write as _},
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+/// An estimate for one entry in the manifests of two passes.
+const RECORD_BYTES: u64 = 512;
+
+/// Dropping it deletes the copy.
+pub struct FrozenFiles {
+    source: SourceTree,
+    /// Selects the file system of the copy.
+    directory: PathBuf,
+    manifest: File,
+    contents: ContentStore,
+    files: u64,
+    bytes: u64,
+}
+
+impl FrozenFiles {
+    /// Copies a directory that has no writer.
+    pub fn of_idle(directory: &Path) -> Result<Self> {
+        let mut files = Self::create(SourceTree { path: directory.canonicalize()?, is_file: false }, &std::env::temp_dir())?;
+        files.run_pass(SystemTime::now(), &|| Ok(())).map(|()| files)
+    }
+
+    /// The result is valid until the next pass, and while this value lives.
+    #[must_use]
+    pub fn copy(&self) -> FrozenCopy {
+        let manifest = descriptor_path(&self.manifest);
+        FrozenCopy { manifest, contents: descriptor_path(&self.contents.file), files: self.files, bytes: self.bytes }
+    }
+
+    /// Uses the file system of the source. If that is read-only or has no unnamed files, it uses that of `fallback`.
+    pub(crate) fn create(source: SourceTree, fallback: &Path) -> Result<Self> {
+        let device_of = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+        // Outside the source, the copy causes no inotify event there.
+        let nearby = source.path.parent().filter(|parent| device_of(parent) == device_of(&source.path)).unwrap_or(source.directory());
+        let directory = if create_unnamed(nearby).is_ok() { nearby } else { fallback };
+        let manifest = create_unnamed(directory)?;
+        let contents = create_unnamed(directory)?;
+        let has_reflinks = directory == nearby && rustix::fs::ioctl_ficlone(&contents, &manifest).is_ok();
+        Ok(Self { directory: directory.into(), source, manifest, contents: ContentStore::new(contents, has_reflinks), files: 0, bytes: 0 })
+    }
+
+    /// Makes the copy equal to the source. The copy is useless after an error.
+    pub(crate) fn run_pass(&mut self, started_at: SystemTime, check: CancelCheck<'_>) -> Result {
+        let previous = ManifestReader::open(&descriptor_path(&self.manifest))?;
+        self.manifest = create_unnamed(&self.directory)?;
+        let manifest = BufWriter::new(&self.manifest);
+        let mut pass = CopyPass { previous, manifest, contents: &mut self.contents, started_at, check, files: 0, bytes: 0 };
+        pass.copy_tree(&self.source)?;
+        pass.manifest.flush()?;
+        self.files = pass.files;
+        self.bytes = pass.bytes;
+        pass.contents.finish_pass()
+    }
+
+    fn measure_needed_bytes(&self, check: CancelCheck<'_>) -> Result<u64> {
+        let needed_for = |file: &Metadata| match !file.is_file() || self.contents.has_reflinks && file.len() >= LARGE_FILE_BYTES_MIN {
+            true => RECORD_BYTES,
+            false => RECORD_BYTES + file.len().min(file.blocks() * 512),
+        };
+        if self.source.is_file {
+            return Ok(needed_for(&self.source.path.metadata()?));
+        }
+        let mut bytes = 0;
+        walk(&self.source.open_directory()?.path(), &mut |_, inode| {
+            bytes += needed_for(&inode.metadata);
+            check()
+        })?;
+        Ok(bytes)
+    }
+}
+
+/// Fails unless each file system can hold all of its copies.
+pub(crate) fn check_space(copies: &[FrozenFiles], check: CancelCheck<'_>) -> Result {
+    let mut needed_by_device = BTreeMap::<u64, u64>::new();
+    for copy in copies {
+        let needed = needed_by_device.entry(copy.manifest.metadata()?.dev()).or_default();
+        *needed += copy.measure_needed_bytes(check)?;
+        let usable = usable_bytes(&copy.directory)?;
+        if *needed > usable {
+            return Err(refused(format!(
+                "a consistent copy needs {} MB, and the disk can spare {} MB; free some space, or name a dump command",
+                needed.div_ceil(1_000_000),
+                usable / 1_000_000
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn create_unnamed(directory: &Path) -> Result<File> {
+    let created = rustix::fs::open(directory, OFlags::TMPFILE | OFlags::EXCL | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+    created.map(File::from).map_err(|error| refused(format!("could not create a file in {}: {error}", directory.display())))
+}

@@ -1,0 +1,108 @@
+//! Lists the entries of a copy, depth first and sorted by name. A pass merges the previous manifest with the tree.
+
+use super::contents::Allocation;
+use crate::{error::Result, tree::Entry};
+use rustix::fs::Statx;
+use serde::{Deserialize, Serialize};
+use std::{
+    fs::{File, Metadata},
+    io::{self, BufRead as _, BufReader, Read as _, Write},
+    os::unix::fs::MetadataExt as _,
+    path::Path,
+};
+
+/// The inode, the size and the change time of a regular file.
+pub(super) type Stamp = [[u8; 8]; 5];
+
+pub(super) fn stamp_of_metadata(file: &Metadata) -> Stamp {
+    [file.dev(), file.ino(), file.len(), file.ctime().cast_unsigned(), file.ctime_nsec().cast_unsigned()].map(u64::to_ne_bytes)
+}
+
+pub(super) fn stamp_of_status(file: &Statx) -> Stamp {
+    let device = rustix::fs::makedev(file.stx_dev_major, file.stx_dev_minor);
+    [device, file.stx_ino, file.stx_size, file.stx_ctime.tv_sec.cast_unsigned(), file.stx_ctime.tv_nsec.into()].map(u64::to_ne_bytes)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Description {
+    pub(super) entry: Entry,
+    pub(super) device: u64,
+    pub(super) inode: u64,
+    pub(super) links: u64,
+    pub(super) bytes: u64,
+    pub(super) allocation: Allocation,
+}
+
+/// The description stays encoded, because a pass only copies that of an unchanged file.
+pub(super) struct Record {
+    path: Vec<u8>,
+    /// Empty unless it is reliable.
+    stamp: Vec<u8>,
+    description: Vec<u8>,
+}
+
+impl Record {
+    pub(super) fn new(description: &Description, stamp: Option<Stamp>) -> Self {
+        Self {
+            path: description.entry.path.to_vec(),
+            stamp: stamp.map(|stamp| stamp.concat()).unwrap_or_default(),
+            description: rmp_serde::to_vec(description).expect("a description is plain data"),
+        }
+    }
+
+    pub(super) fn has_stamp(&self, stamp: &Stamp) -> bool {
+        self.stamp == stamp.as_flattened()
+    }
+
+    pub(super) fn describe(&self) -> Result<Description> {
+        Ok(rmp_serde::from_slice(&self.description).map_err(io::Error::other)?)
+    }
+
+    pub(super) fn write(&self, output: &mut impl Write) -> Result {
+        for field in [&self.path, &self.stamp, &self.description] {
+            output.write_all(&(field.len() as u32).to_ne_bytes())?;
+            output.write_all(field)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct ManifestReader {
+    input: BufReader<File>,
+    unread: Option<Record>,
+}
+
+impl ManifestReader {
+    pub(super) fn open(path: &Path) -> Result<Self> {
+        Ok(Self { input: BufReader::new(File::open(path)?), unread: None })
+    }
+
+    pub(super) fn read_record(&mut self) -> Result<Option<Record>> {
+        if self.unread.is_some() || self.input.fill_buf()?.is_empty() {
+            return Ok(self.unread.take());
+        }
+        Ok(Some(Record { path: self.read_field()?, stamp: self.read_field()?, description: self.read_field()? }))
+    }
+
+    /// Skips the records before `path`, whose files are gone.
+    pub(super) fn find_record(&mut self, path: &[u8]) -> Result<Option<Record>> {
+        let is_separator = |byte: &u8| *byte == b'/';
+        while let Some(record) = self.read_record()? {
+            if record.path == path {
+                return Ok(Some(record));
+            }
+            if record.path.split(is_separator).gt(path.split(is_separator)) {
+                self.unread = Some(record);
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_field(&mut self) -> io::Result<Vec<u8>> {
+        let mut length = [0; 4];
+        self.input.read_exact(&mut length)?;
+        let mut field = vec![0; u32::from_ne_bytes(length) as usize];
+        self.input.read_exact(&mut field).map(|()| field)
+    }
+}

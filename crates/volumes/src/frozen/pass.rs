@@ -1,0 +1,144 @@
+//! One pass over the source of a copy. It spends one system call on an unchanged file.
+
+use super::{
+    contents::{Allocation, CancelCheck, ContentStore},
+    manifest::{Description, ManifestReader, Record, stamp_of_metadata, stamp_of_status},
+};
+use crate::{
+    copy::is_stamp_reliable,
+    error::{Result, VolumeError, refused},
+    tree::{DEPTH_MAX, Entry, Inode},
+};
+use rustix::fs::{AtFlags, StatxFlags};
+use serde::{Deserialize, Serialize};
+use std::{
+    fs::{self, File},
+    io::{self, BufWriter},
+    ops::Range,
+    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+use swarm_files::ignore_not_found;
+
+/// A directory, or a single file. The copy of a file is a directory with only that file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceTree {
+    /// Has no symbolic link.
+    pub(crate) path: PathBuf,
+    pub(crate) is_file: bool,
+}
+
+impl SourceTree {
+    pub(super) fn directory(&self) -> &Path {
+        self.path.parent().filter(|_| self.is_file).unwrap_or(&self.path)
+    }
+
+    pub(crate) fn open_directory(&self) -> Result<Inode> {
+        let root = Inode::root(self.directory())?;
+        match fs::read_link(root.path())? == self.directory() {
+            true => Ok(root),
+            false => Err(refused(format!("{} was replaced during the backup", self.path.display()))),
+        }
+    }
+}
+
+pub(super) struct CopyPass<'a> {
+    pub(super) previous: ManifestReader,
+    pub(super) manifest: BufWriter<&'a File>,
+    pub(super) contents: &'a mut ContentStore,
+    pub(super) started_at: SystemTime,
+    pub(super) check: CancelCheck<'a>,
+    pub(super) files: u64,
+    pub(super) bytes: u64,
+}
+
+impl CopyPass<'_> {
+    pub(super) fn copy_tree(&mut self, source: &SourceTree) -> Result {
+        let root = source.open_directory()?;
+        self.copy_entry(b"", &root, None)?;
+        let Some(name) = source.path.file_name().filter(|_| source.is_file) else { return self.copy_children(b"", &root, 1) };
+        let previous = self.previous.find_record(name.as_bytes())?;
+        self.copy_entry(name.as_bytes(), &root.child(name.as_bytes())?, previous)
+    }
+
+    fn copy_children(&mut self, parent_path: &[u8], parent: &Inode, depth: usize) -> Result {
+        let failed = |error| VolumeError::from(error).at(parent_path);
+        let directory = File::open(parent.path()).map_err(failed)?;
+        let separator: &[u8] = if parent_path.is_empty() { b"" } else { b"/" };
+        for name in SortedNames::read(parent).map_err(failed)?.iter() {
+            (self.check)()?;
+            if depth > DEPTH_MAX {
+                return Err(refused(format!("the volume has more than {DEPTH_MAX} levels of directories")));
+            }
+            let path = [parent_path, separator, name].concat();
+            let previous = self.previous.find_record(&path)?;
+            if let Some(record) = &previous
+                && let Ok(status) = rustix::fs::statx(&directory, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)
+                && record.has_stamp(&stamp_of_status(&status))
+            {
+                self.count_file(status.stx_size);
+                record.write(&mut self.manifest)?;
+            } else if let Some(child) = ignore_not_found(parent.child(name)).map_err(|error| VolumeError::from(error).at(&path))? {
+                self.copy_entry(&path, &child, previous).map_err(|error| error.at(&path))?;
+                if child.metadata.is_dir() {
+                    self.copy_children(&path, &child, depth + 1)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_entry(&mut self, path: &[u8], inode: &Inode, previous: Option<Record>) -> Result {
+        let metadata = &inode.metadata;
+        let mut description = Description {
+            entry: Entry::read(path, inode)?,
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            links: metadata.nlink(),
+            bytes: 0,
+            allocation: Allocation::default(),
+        };
+        let mut stamp = None;
+        if metadata.is_file() {
+            let file = inode.open()?;
+            stamp = is_stamp_reliable(&file, metadata, self.started_at)?.then(|| stamp_of_metadata(metadata));
+            let previous = previous.map(|record| record.describe()).transpose()?.map(|previous| previous.allocation);
+            description.bytes = metadata.len();
+            description.allocation = self.contents.store_file(&file, metadata.len(), previous, self.check)?;
+            self.count_file(metadata.len());
+        }
+        Record::new(&description, stamp).write(&mut self.manifest)
+    }
+
+    fn count_file(&mut self, bytes: u64) {
+        self.files += 1;
+        self.bytes += bytes;
+    }
+}
+
+/// The names in a directory, without an allocation for each.
+struct SortedNames {
+    bytes: Vec<u8>,
+    ranges: Vec<Range<usize>>,
+}
+
+impl SortedNames {
+    fn read(directory: &Inode) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        let mut ranges = Vec::new();
+        for entry in fs::read_dir(directory.path())? {
+            let start = bytes.len();
+            bytes.extend_from_slice(entry?.file_name().as_bytes());
+            ranges.push(start..bytes.len());
+        }
+        ranges.sort_unstable_by_key(|range| &bytes[range.clone()]);
+        // A name appears twice if a process creates it again during the read.
+        ranges.dedup_by_key(|range| &bytes[range.clone()]);
+        Ok(Self { bytes, ranges })
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.ranges.iter().map(|range| &self.bytes[range.clone()])
+    }
+}
