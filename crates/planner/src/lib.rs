@@ -29,6 +29,7 @@ mod volumes;
 // Changes and queries for the API and the dispatcher.
 mod attachments;
 mod autoscale;
+pub mod backups;
 mod canary;
 mod commands;
 mod cron;

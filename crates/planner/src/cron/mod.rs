@@ -7,7 +7,7 @@
 //! - One batch handles an occurrence of a schedule and records its run or its skip, so no leader repeats it.
 //! - Runs and the suspension of a job are stored beside its spec, so no update starts a run or resumes the job.
 
-mod calendar;
+pub(crate) mod calendar;
 mod checks;
 mod commands;
 pub(crate) mod occurrences;

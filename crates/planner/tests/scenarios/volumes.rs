@@ -1,5 +1,6 @@
 //! Tests that tasks stay with their local volumes, and that a move takes both to another node.
 
+mod backups;
 mod claims;
 
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};

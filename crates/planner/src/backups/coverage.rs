@@ -1,0 +1,306 @@
+//! Lists the data of all services, and decides from their labels which of it gets a backup, and how.
+
+use crate::predicates::{is_desired, may_run_tasks};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    path::Path,
+    time::Duration,
+};
+use swarm_state::{BackupSource, CopyState, DataLocation, Service, State, Task};
+use swarm_types::{
+    Labels, Mount, NodeId, SpecId, TaskId, TaskState,
+    access::stack_of,
+    backup_policy::{DEFAULT_FREEZE_LIMIT, EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, Retention, SCHEDULE_LABEL, dump_label, freeze_label},
+    claims::{CopyCondition, DISPOSABLE_LABEL, DataClaim, SHARED_LABEL, Storage, declared_targets, is_bind_path},
+    volumes::{expand_source, resolve_name},
+};
+
+/// Also exists while backups are disabled. It then says what they would cover.
+#[derive(Debug, Clone, Default)]
+pub struct Coverage {
+    /// In the order of name and node.
+    pub covered: Vec<CoveredData>,
+    pub uncovered: Vec<UncoveredData>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CoveredData {
+    pub location: DataLocation,
+    /// `None` also while no task runs that could execute it. The backup then has the files.
+    pub dump: Option<DumpCommand>,
+    pub freeze_limit: Duration,
+    /// The schedules and retentions of all users apply. `None` stands for that of the cluster.
+    pub(super) schedules: BTreeSet<Option<String>>,
+    pub(super) retentions: Vec<Option<Retention>>,
+    pub(super) stacks: BTreeSet<String>,
+    /// Equal for all data that tasks use together, directly or through other tasks.
+    pub(super) group: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DumpCommand {
+    pub task: TaskId,
+    pub command: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UncoveredData {
+    /// The name of an anonymous volume is `SERVICE:TARGET`.
+    pub location: DataLocation,
+    pub gap: CoverageGap,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CoverageGap {
+    Bind,
+    Anonymous,
+    Template,
+    Network,
+    Shared,
+    Unused,
+    Disposable,
+    Excluded,
+}
+
+impl fmt::Display for CoverageGap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Bind => write!(f, "a bind needs the label {INCLUDE_LABEL}"),
+            Self::Anonymous => f.write_str("the volume has no name"),
+            Self::Template => f.write_str("the template of the name is not a plain field"),
+            Self::Network => f.write_str("it is not on a disk of the node"),
+            Self::Shared => write!(f, "shared data needs the label {INCLUDE_LABEL}"),
+            Self::Unused => f.write_str("no service uses it"),
+            Self::Disposable => write!(f, "the label {DISPOSABLE_LABEL} names it"),
+            Self::Excluded => write!(f, "the label {EXCLUDE_LABEL} names it"),
+        }
+    }
+}
+
+/// `labels` are those of the service.
+#[must_use]
+pub fn is_excluded(labels: &Labels, mount: &Mount) -> bool {
+    declares(labels, EXCLUDE_LABEL, mount)
+}
+
+fn declares(labels: &Labels, label: &str, mount: &Mount) -> bool {
+    declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
+}
+
+impl Coverage {
+    #[must_use]
+    pub fn of(state: &State) -> Self {
+        let mut coverage = Self::default();
+        let mut groups = Groups::default();
+        for ((name, node), mut uses) in find_uses(state) {
+            // A writer names the stack and runs the dump. The task only makes the order the same on all managers.
+            uses.sort_by_key(|it| (it.is_reader, it.user.service.id, it.user.task.map(|task| task.id)));
+            if let Some(gap) = common_gap(&uses) {
+                coverage.uncovered.push(UncoveredData { location: locate(state, name, node, &uses), gap });
+                continue;
+            }
+            uses.retain(|it| it.gap.is_none());
+            groups.add(uses.iter().map(|it| (it.user.owner(state).current.spec.name.as_str(), it.user.slot, node)));
+            let limits = uses.iter().filter_map(|it| freeze_label(it.user.labels()).filter(|_| !it.is_reader));
+            coverage.covered.push(CoveredData {
+                location: locate(state, name, node, &uses),
+                dump: uses.iter().find_map(DataUse::dump),
+                freeze_limit: limits.max().unwrap_or(DEFAULT_FREEZE_LIMIT),
+                schedules: label_values(&uses, SCHEDULE_LABEL).into_iter().map(|value| value.cloned()).collect(),
+                retentions: label_values(&uses, KEEP_LABEL).into_iter().map(|value| value?.parse().ok()).collect(),
+                stacks: uses.iter().map(|it| it.user.stack().to_owned()).collect(),
+                group: 0,
+            });
+        }
+        coverage.covered.iter_mut().enumerate().for_each(|(index, data)| data.group = groups.root(index));
+        coverage
+    }
+
+    /// Returns `None` for the state, the images and a retired source.
+    #[must_use]
+    pub fn data_of(&self, source: &BackupSource) -> Option<&CoveredData> {
+        let own = source.location().filter(|_| !source.is_retired)?;
+        let index = self.covered.binary_search_by_key(&(&own.name, own.node), |data| (&data.location.name, data.location.node)).ok()?;
+        Some(&self.covered[index]).filter(|data| data.stacks.contains(&own.stack))
+    }
+}
+
+/// A slot that has data on a node.
+#[derive(Clone, Copy)]
+struct DataUser<'a> {
+    service: &'a Service,
+    slot: u64,
+    node: NodeId,
+    /// `None` if only a record lists the slot.
+    task: Option<&'a Task>,
+}
+
+struct DataUse<'a> {
+    user: DataUser<'a>,
+    target: &'a str,
+    is_reader: bool,
+    gap: Option<CoverageGap>,
+}
+
+/// A copy exists if its record says so. Some have no record, such as those of global services. Those exist once a task has run.
+fn find_uses(state: &State) -> BTreeMap<(String, NodeId), Vec<DataUse<'_>>> {
+    let mut uses = BTreeMap::<_, Vec<_>>::new();
+    for volume in state.volumes().iter() {
+        for (node, copy) in volume.current_copies().filter(|(_, copy)| copy.state == CopyState::InUse) {
+            let mut slots = copy.slots.clone();
+            copy.left_by.iter().for_each(|left| slots.entry(left.service.clone()).or_default().extend(left.slot));
+            let listed = listed_uses(state, &volume.name, node, &slots);
+            if !listed.is_empty() || !is_bind_path(&volume.name) && !matches!(copy.condition, CopyCondition::Empty | CopyCondition::Lost) {
+                uses.insert((volume.name.clone(), node), listed);
+            }
+        }
+    }
+    for DataLocation { name, node, slots, .. } in state.backups().sources().filter(|it| !it.is_retired).filter_map(|it| it.location()) {
+        let is_absent = state.node(*node).is_some_and(|node| !may_run_tasks(Some(node)));
+        for listed in listed_uses(state, name, *node, slots) {
+            let is_own = |task: &Task| task.service_id == Some(listed.user.service.id) && is_desired(task);
+            let is_global = listed.user.owner(state).current.spec.mode.is_global();
+            if is_global && (is_absent || state.tasks_of_node(*node).any(|task| is_own(task))) {
+                uses.entry((name.clone(), *node)).or_default().push(listed);
+            }
+        }
+    }
+    let has_run = |task: &Task| task.status.state == TaskState::Running || task.status.state == TaskState::Complete && task.slot == 0;
+    for task in state.tasks().filter(|task| has_run(task) && is_desired(task)) {
+        let Some((service, node)) = task.service_id.and_then(|id| state.service(id)).zip(task.node_id) else { continue };
+        let user = DataUser { service, slot: task.slot, node, task: Some(task) };
+        let mut own = user.uses(state, task.spec);
+        if crate::volumes::mounts::has_anonymous_data(state, task) && own.iter().all(|(_, it)| it.gap != Some(CoverageGap::Anonymous)) {
+            let of_image = DataUse { user, target: "", is_reader: false, gap: Some(CoverageGap::Anonymous) };
+            own.push((format!("{}:VOLUME", service.current.spec.name), of_image));
+        }
+        own.into_iter().for_each(|(name, it)| uses.entry((name, node)).or_default().push(it));
+    }
+    uses.retain(|(name, node), _| state.volumes().named(name).and_then(|volume| volume.state_on(*node)) != Some(CopyState::Kept));
+    uses
+}
+
+fn listed_uses<'a>(state: &'a State, name: &str, node: NodeId, slots: &BTreeMap<String, BTreeSet<u64>>) -> Vec<DataUse<'a>> {
+    let mut uses = Vec::new();
+    for (owner, numbers) in slots.iter().filter_map(|(service, numbers)| Some((state.service_named(service)?, numbers))) {
+        let implied = numbers.is_empty().then_some(u64::from(!owner.current.spec.mode.is_global()));
+        for service in state.sidecars_of(&owner.current.spec).chain([owner]) {
+            for slot in numbers.iter().copied().chain(implied) {
+                let user = DataUser { service, slot, node, task: None };
+                let all = service.active_specs().flat_map(|stored| user.uses(state, stored.template));
+                uses.extend(all.filter(|(own, _)| own == name).map(|(_, it)| it));
+            }
+        }
+    }
+    uses
+}
+
+impl<'a> DataUser<'a> {
+    fn uses(self, state: &'a State, template: SpecId) -> Vec<(String, DataUse<'a>)> {
+        let container = state.spec(template).and_then(|spec| spec.template.container_spec.as_ref());
+        container.into_iter().flat_map(|container| &container.mounts).filter_map(|mount| self.classify(state, mount)).collect()
+    }
+
+    fn classify(self, state: &State, mount: &'a Mount) -> Option<(String, DataUse<'a>)> {
+        let storage = Storage::of(mount).filter(|storage| *storage != Storage::Device)?;
+        let source = DataClaim { storage, mount }.source();
+        let service = &self.service.current.spec.name;
+        let name = expand_source(source, |field| match field {
+            ".Node.ID" => Some(self.node.to_string()),
+            ".Node.Hostname" => Some(state.hostname(self.node)),
+            _ => resolve_name(&format!("{{{{{field}}}}}"), Some(self.service.id), service, self.slot),
+        });
+        let copy = name.as_ref().and_then(|name| state.volumes().named(name)?.copies.get(&self.node));
+        let has = |label| declares(self.labels(), label, mount);
+        let gap = match storage {
+            _ if has(EXCLUDE_LABEL) => Some(CoverageGap::Excluded),
+            _ if has(DISPOSABLE_LABEL) && !has(INCLUDE_LABEL) => Some(CoverageGap::Disposable),
+            Storage::Bind if mount.read_only && !has(INCLUDE_LABEL) => return None,
+            Storage::Network => Some(CoverageGap::Network),
+            Storage::Anonymous => Some(CoverageGap::Anonymous),
+            _ if name.is_none() => Some(CoverageGap::Template),
+            _ if copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt) => Some(CoverageGap::Network),
+            _ if has(INCLUDE_LABEL) => None,
+            Storage::Bind => Some(CoverageGap::Bind),
+            _ => has(SHARED_LABEL).then_some(CoverageGap::Shared),
+        };
+        let name = if source.is_empty() { format!("{service}:{}", mount.target) } else { name.unwrap_or_else(|| source.to_owned()) };
+        Some((name, DataUse { user: self, target: &mount.target, is_reader: mount.read_only, gap }))
+    }
+
+    fn owner(self, state: &'a State) -> &'a Service {
+        state.primary_of(&self.service.current.spec).map_or(self.service, |primary| primary)
+    }
+
+    fn labels(self) -> &'a Labels {
+        &self.service.current.spec.labels
+    }
+
+    fn stack(self) -> &'a str {
+        stack_of(self.labels()).unwrap_or_default()
+    }
+}
+
+impl DataUse<'_> {
+    /// A reader must not decide what the backup of a writer's data contains.
+    fn dump(&self) -> Option<DumpCommand> {
+        let (_, command) = dump_label(self.user.labels()).filter(|(target, _)| *target == Path::new(self.target) && !self.is_reader)?;
+        let task = self.user.task.filter(|task| task.status.state == TaskState::Running)?;
+        Some(DumpCommand { task: task.id, command: command.to_owned() })
+    }
+}
+
+/// One user that wants a backup suffices. A reader does not overrule the labels of all writers.
+fn common_gap(uses: &[DataUse<'_>]) -> Option<CoverageGap> {
+    let least = |has_readers: bool| uses.iter().filter(|it| has_readers || !it.is_reader).map(|it| it.gap).min();
+    least(false).filter(|gap| *gap != Some(CoverageGap::Bind)).or_else(|| least(true)).unwrap_or(Some(CoverageGap::Unused))
+}
+
+/// A label speaks for its stack, so a stack without one adds `None`.
+fn label_values<'a>(uses: &[DataUse<'a>], label: &str) -> BTreeSet<Option<&'a String>> {
+    let labelled = BTreeSet::from_iter(uses.iter().filter(|it| it.user.labels().contains_key(label)).map(|it| it.user.stack()));
+    let deciding = uses.iter().filter(|it| it.user.labels().contains_key(label) || !labelled.contains(it.user.stack()));
+    deciding.map(|it| it.user.labels().get(label)).collect()
+}
+
+fn locate(state: &State, name: String, node: NodeId, uses: &[DataUse<'_>]) -> DataLocation {
+    let volume = state.volumes().named(&name);
+    let recorded = volume.map_or("", |volume| volume.stack.as_str());
+    let stack = uses.iter().find(|it| it.user.stack() == recorded).or(uses.first()).map_or(recorded, |it| it.user.stack());
+    let mut slots = BTreeMap::<_, BTreeSet<_>>::new();
+    for DataUse { user, .. } in uses {
+        let spec = &user.owner(state).current.spec;
+        let lasts = user.slot > 0 && !spec.mode.is_job() && user.task.is_none_or(|task| !task.canary);
+        slots.entry(spec.name.clone()).or_default().extend(lasts.then_some(user.slot));
+    }
+    let copy = volume.and_then(|volume| volume.copies.get(&node)).filter(|_| state.node(node).is_none());
+    let hostname = copy.map_or_else(|| state.hostname(node), |copy| copy.hostname.clone());
+    DataLocation { name, stack: stack.to_owned(), node, hostname, slots }
+}
+
+/// A union-find over the covered data.
+#[derive(Default)]
+struct Groups<'a> {
+    parents: Vec<usize>,
+    first_of_slot: BTreeMap<(&'a str, u64, NodeId), usize>,
+}
+
+impl<'a> Groups<'a> {
+    fn add(&mut self, slots: impl Iterator<Item = (&'a str, u64, NodeId)>) {
+        let index = self.parents.len();
+        self.parents.push(index);
+        for slot in slots {
+            let first = *self.first_of_slot.entry(slot).or_insert(index);
+            let [own, other] = [index, first].map(|member| self.root(member));
+            self.parents[own.max(other)] = own.min(other);
+        }
+    }
+
+    fn root(&self, mut index: usize) -> usize {
+        while self.parents[index] != index {
+            index = self.parents[index];
+        }
+        index
+    }
+}

@@ -1,0 +1,28 @@
+//! Decides what gets a backup, when, and which snapshots stay.
+//!
+//! `coverage` lists the data of the services, and `sources` gives each copy a repository. `schedule` and `commands` start runs. `steps`
+//! divides them into work for the leader, and `results` stores its outcome after `retention`.
+//!
+//! Invariants:
+//! - A run saves the state last, so that state names the snapshots of the run.
+//! - Only a successful backup of a source expires its snapshots. They are deleted once a saved state no longer names them.
+//! - A prune names the snapshots to delete, so an outdated leader or a restored state deletes nothing newer.
+//! - A step holds nothing outside the leader's memory. The next leader repeats each step that has no result.
+
+mod commands;
+mod coverage;
+mod results;
+mod retention;
+mod runs;
+mod schedule;
+mod sources;
+mod steps;
+
+pub use commands::{BackupError, accept_shrinkage, check_backup_spec, disable, enable, plan_after_restore, request_run};
+pub use coverage::{Coverage, CoverageGap, CoveredData, DumpCommand, UncoveredData, is_excluded};
+pub use results::{StepOutput, record_step};
+pub use retention::snapshots_to_delete;
+pub use runs::{BackupPlan, plan_backups};
+pub use schedule::{next_backup_at, next_run_at, overdue_since};
+pub use sources::follow_data;
+pub use steps::{BackupStep, StepAction, VERIFICATION_PARTS, next_steps};

@@ -1,0 +1,130 @@
+//! Stores the outcome of a step in its sources and its run.
+
+use super::{
+    coverage::CoveredData,
+    retention::{add_snapshot, has_newest},
+    runs::put_run,
+    sources::SourceDrafts,
+    steps::{BackupStep, StepAction, VERIFICATION_PARTS},
+};
+use crate::{cron::calendar::find_zone, volume_moves::moves::printable};
+use jiff::tz::TimeZone;
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::{
+    BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables, Change, Cluster, Object, SavedImage, State,
+};
+use swarm_types::{Timestamp, backup_policy::Retention};
+
+#[derive(Debug, Clone, Default)]
+pub struct StepOutput {
+    /// After a backup, the new snapshot of each source in their order. Otherwise all that the repository lists.
+    pub snapshots: Vec<BackupSnapshot>,
+    /// The contents of a snapshot of the images.
+    pub images: Vec<SavedImage>,
+    /// The records in a snapshot of the state.
+    pub saved_records: BackupTables,
+}
+
+/// Returns nothing if the state no longer waits for the result, so a repeated call is harmless.
+#[must_use]
+pub fn record_step(state: &State, step: &BackupStep, outcome: &Result<StepOutput, String>, now: Timestamp) -> Vec<Change> {
+    let Some(settings) = state.backups().settings().filter(|_| step.is_current(state)) else { return Vec::new() };
+    let mut sources = SourceDrafts::new(state);
+    let mut run = step.run.and_then(|id| state.backups().run(id)).map(|run| (**run).clone());
+    for (index, before) in step.sources.iter().enumerate() {
+        let Some(source) = sources.edit(before.id) else { continue };
+        let outcome = outcome.as_ref().map_err(|error| printable(error));
+        let result = match &step.action {
+            StepAction::Verify(part) => record_verification(source, *part, outcome, now),
+            StepAction::Prune => record_prune(source, before, outcome, now),
+            action => {
+                let data = if let StepAction::SaveData(_, data) = action { data.get(index) } else { None };
+                let result = outcome.and_then(|output| record_snapshot(source, settings, data, output, index));
+                record_attempt(&mut source.last_backup, result, now)
+            }
+        };
+        if let Some(run) = &mut run {
+            run.results.insert(before.id, Some(result));
+        }
+    }
+    let mut changes = Vec::from_iter(run.map(put_run));
+    if let (StepAction::SaveState, Ok(output), Some(cluster)) = (&step.action, outcome, state.cluster()) {
+        release_expired(&mut sources, &output.saved_records);
+        changes.push(Change::update(Object::Cluster(Arc::new(Cluster { backed_up_at: Some(now), ..(**cluster).clone() }))));
+    }
+    changes.extend(sources.changes());
+    changes
+}
+
+fn record_snapshot(
+    source: &mut BackupSource,
+    settings: &BackupSettings,
+    data: Option<&CoveredData>,
+    output: &StepOutput,
+    index: usize,
+) -> Result<(), String> {
+    let snapshot = output.snapshots.get(index).ok_or("the backup ended without a snapshot")?;
+    let retentions = data.into_iter().flat_map(|data| &data.retentions).map(|own| own.unwrap_or(settings.retention));
+    let retention = retentions.reduce(Retention::union).unwrap_or(settings.retention);
+    add_snapshot(source, snapshot.clone(), retention, &find_zone(&settings.timezone).unwrap_or(TimeZone::UTC));
+    source.images.clone_from(&output.images);
+    Ok(())
+}
+
+/// The saved state may name a snapshot that has expired since. A restore does not need it to find the snapshots of the state itself.
+fn release_expired(sources: &mut SourceDrafts<'_>, saved: &BackupTables) {
+    for source in sources.all.values_mut().filter(|source| source.expired.is_some()).map(Arc::make_mut) {
+        let before = saved.source(source.id).filter(|_| source.subject != swarm_state::BackupSubject::State);
+        let is_named = |id: &String| before.is_some_and(|before| before.snapshots.iter().any(|snapshot| snapshot.id == *id));
+        let (named, released): (BTreeSet<_>, BTreeSet<_>) = source.expired.take().into_iter().flatten().partition(is_named);
+        source.expired = Some(named).filter(|named| !named.is_empty());
+        source.deletable.get_or_insert_default().extend(released);
+    }
+}
+
+/// A failed verification is repeated until it passes, so that the success of another part does not hide it.
+fn record_verification(
+    source: &mut BackupSource,
+    part: Option<u32>,
+    outcome: Result<&StepOutput, String>,
+    now: Timestamp,
+) -> Result<(), String> {
+    let result = outcome.and_then(|output| require_listed(source, &output.snapshots));
+    source.next_part = if result.is_ok() { Some(part.unwrap_or(0) % VERIFICATION_PARTS + 1) } else { part };
+    record_attempt(&mut source.last_verification, result, now)
+}
+
+/// A failed prune is repeated after the next run.
+fn record_prune(
+    source: &mut BackupSource,
+    before: &BackupSource,
+    outcome: Result<&StepOutput, String>,
+    now: Timestamp,
+) -> Result<(), String> {
+    let mut remaining = source.deletable.take().unwrap_or_default();
+    let result = outcome.and_then(|output| {
+        let result = require_listed(source, &output.snapshots);
+        // A listing without the newest snapshot may be that of the wrong directory.
+        if has_newest(source, &output.snapshots) {
+            source.snapshots.retain(|own| output.snapshots.iter().any(|listed| listed.id == own.id));
+            remaining.retain(|id| before.deletable.as_ref().is_none_or(|deleted| !deleted.contains(id)));
+        }
+        result
+    });
+    if !remaining.is_empty() {
+        source.expired.get_or_insert_default().extend(remaining);
+    }
+    record_attempt(&mut source.last_prune, result, now)
+}
+
+fn require_listed(source: &BackupSource, listed: &[BackupSnapshot]) -> Result<(), String> {
+    let missing = source.snapshots.iter().rfind(|own| listed.iter().all(|other| other.id != own.id));
+    missing.map_or(Ok(()), |snapshot| Err(format!("the snapshot of {} is missing in the target", snapshot.time)))
+}
+
+fn record_attempt(last: &mut Option<BackupAttempt>, result: Result<(), String>, now: Timestamp) -> Result<(), String> {
+    let (since, count) = last.take().and_then(|attempt| attempt.failure).map_or((now, 0), |failure| (failure.since, failure.count));
+    let failure = result.clone().err().map(|error| BackupFailure { since, count: count.saturating_add(1), error });
+    *last = Some(BackupAttempt { ended_at: now, failure });
+    result
+}

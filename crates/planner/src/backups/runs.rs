@@ -1,0 +1,105 @@
+//! Starts the runs that are due, and ends those that have no work left.
+
+use super::{
+    coverage::Coverage,
+    schedule::{active_settings, next_backup_at, next_verification_at},
+    sources::SourceDrafts,
+    steps::is_prune_due,
+};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+use swarm_state::{BackupRun, BackupRunKind, BackupSource, Change, Object, State};
+use swarm_types::{BackupRunId, BackupSourceId, IdSource, Timestamp, Version};
+
+/// The clients of the last runs may still read their results.
+const ENDED_RUNS_MAX: usize = 32;
+
+#[derive(Debug, Default)]
+pub struct BackupPlan {
+    /// They need a guard on the table of backups.
+    pub changes: Vec<Change>,
+    pub next_due_at: Option<Timestamp>,
+}
+
+#[must_use]
+pub fn plan_backups(state: &State, coverage: &Coverage, now: Timestamp, ids: &mut dyn IdSource) -> BackupPlan {
+    let mut plan = BackupPlan { changes: end_runs(state, now), next_due_at: None };
+    if active_settings(state).is_none() {
+        return plan;
+    }
+    let mut sources = SourceDrafts::new(state);
+    sources.reconcile(coverage, now, ids);
+    plan.changes.extend(sources.changes());
+    for kind in [BackupRunKind::Backup, BackupRunKind::RegularVerification] {
+        let is_backup = kind == BackupRunKind::Backup;
+        let similar = state.backups().active_runs().filter(|run| (run.kind == BackupRunKind::Backup) == is_backup);
+        let pending = BTreeSet::from_iter(similar.flat_map(|run| run.pending_sources()));
+        let mut due = BTreeSet::new();
+        for source in sources.all.values().filter(|source| !pending.contains(&source.id)) {
+            let due_at = if is_backup { next_backup_at(state, coverage, source, now) } else { next_verification_at(source, now) };
+            due.extend(due_at.filter(|at| *at <= now).map(|_| source.id));
+            plan.next_due_at = plan.next_due_at.into_iter().chain(due_at.filter(|at| *at > now)).min();
+        }
+        if !due.is_empty() {
+            let members = if is_backup { with_companions(&sources, coverage, &due) } else { due };
+            plan.changes.push(put_run(new_run(kind, members, now, ids)));
+        }
+    }
+    plan
+}
+
+/// Adds what a restore needs from the same time: the other data of the same tasks, the images and the state.
+pub(super) fn with_companions(
+    sources: &SourceDrafts<'_>,
+    coverage: &Coverage,
+    chosen: &BTreeSet<BackupSourceId>,
+) -> BTreeSet<BackupSourceId> {
+    let group_of = |source: &BackupSource| coverage.data_of(source).map(|data| data.group);
+    let groups = BTreeSet::from_iter(chosen.iter().filter_map(|id| group_of(sources.all.get(id)?)));
+    let is_member = |source: &BackupSource| source.location().is_none() || group_of(source).is_some_and(|group| groups.contains(&group));
+    sources.all.values().filter(|source| is_member(source)).map(|source| source.id).collect()
+}
+
+pub(super) fn new_run(kind: BackupRunKind, sources: BTreeSet<BackupSourceId>, now: Timestamp, ids: &mut dyn IdSource) -> BackupRun {
+    BackupRun {
+        id: BackupRunId::from_random(ids.random()),
+        version: Version::default(),
+        kind,
+        started_at: now,
+        ended_at: None,
+        results: sources.into_iter().map(|id| (id, None)).collect(),
+    }
+}
+
+pub(super) fn put_run(run: BackupRun) -> Change {
+    Change::update(Object::BackupRun(Arc::new(run)))
+}
+
+pub(super) fn cancel_runs(state: &State, reason: &str, now: Timestamp) -> Vec<Change> {
+    let cancel = |run: &Arc<BackupRun>| {
+        let results = run.results.iter().map(|(id, result)| (*id, result.clone().or_else(|| Some(Err(reason.to_owned())))));
+        put_run(BackupRun { ended_at: Some(now), results: results.collect(), ..(**run).clone() })
+    };
+    state.backups().active_runs().map(cancel).collect()
+}
+
+fn end_runs(state: &State, now: Timestamp) -> Vec<Change> {
+    let backups = state.backups();
+    let mut changes = Vec::new();
+    for run in backups.active_runs() {
+        let mut next = (**run).clone();
+        // The removal of a service during a run is no failure.
+        let is_needed = |id| backups.source(id).is_some_and(|source| !source.is_retired || run.kind != BackupRunKind::Backup);
+        next.results.retain(|id, result| result.is_some() || is_needed(*id));
+        let awaits_prune = || run.results.keys().filter_map(|id| backups.source(*id)).any(|source| is_prune_due(state, source));
+        if next.pending_sources().next().is_none() && (run.kind != BackupRunKind::Backup || !awaits_prune()) {
+            next.ended_at = Some(now);
+        }
+        if next != **run {
+            changes.push(put_run(next));
+        }
+    }
+    let mut ended = Vec::from_iter(backups.runs().filter(|run| run.ended_at.is_some()));
+    ended.sort_by_key(|run| Reverse(run.version));
+    changes.extend(ended.into_iter().skip(ENDED_RUNS_MAX).map(|run| Change::delete(&Object::BackupRun(Arc::clone(run)))));
+    changes
+}

@@ -1,0 +1,75 @@
+//! Decides when a source is due for a backup or a verification. A missed occurrence is made up at once, whatever its age.
+
+use super::coverage::Coverage;
+use crate::{clock_skew::SKEW_MAX, cron::calendar::Calendar};
+use std::time::Duration;
+use swarm_state::{BackupAttempt, BackupSettings, BackupSource, State};
+use swarm_types::Timestamp;
+
+/// The delays after the first failures. The next attempts follow the schedule, because each one may freeze tasks.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(10 * 60), Duration::from_secs(3600)];
+/// A run may take this long before its sources are overdue.
+const OVERDUE_AFTER: Duration = Duration::from_secs(6 * 3600);
+const VERIFICATION_PERIOD: Duration = Duration::from_secs(24 * 3600);
+
+/// Returns the settings while the cluster may write to the target.
+pub(super) fn active_settings(state: &State) -> Option<&BackupSettings> {
+    state.backups().settings().map(|settings| &**settings).filter(|settings| settings.enabled_at.is_some() && !state.is_rehearsal())
+}
+
+/// Returns the next occurrence of the cluster's schedule.
+#[must_use]
+pub fn next_run_at(settings: &BackupSettings, now: Timestamp) -> Option<Timestamp> {
+    Calendar::parse(&settings.schedule, &settings.timezone).ok()?.first_after(now)
+}
+
+/// Returns `None` if the source gets no backups. The time may be in the past.
+#[must_use]
+pub fn next_backup_at(state: &State, coverage: &Coverage, source: &BackupSource, now: Timestamp) -> Option<Timestamp> {
+    let last = source.last_backup.as_ref();
+    let regular = occurrence_after(state, coverage, source, last.map(|attempt| attempt.ended_at), now)?;
+    Some(last.and_then(retry_at).map_or(regular, |retry| retry.min(regular)))
+}
+
+/// Returns the time since which the source lacks a backup that its schedule has asked for.
+#[must_use]
+pub fn overdue_since(state: &State, coverage: &Coverage, source: &BackupSource, now: Timestamp) -> Option<Timestamp> {
+    let success = source.last_backup.as_ref().filter(|attempt| attempt.failure.is_none()).map(|attempt| attempt.ended_at);
+    let success = success.or(source.snapshots.last().map(|snapshot| snapshot.time));
+    Some(occurrence_after(state, coverage, source, success, now)?.after(OVERDUE_AFTER)).filter(|since| *since <= now)
+}
+
+pub(super) fn next_verification_at(source: &BackupSource, now: Timestamp) -> Option<Timestamp> {
+    source.snapshots.first()?;
+    let last = source.last_verification.as_ref();
+    let since = last.map_or(source.created_at, |attempt| attempt.ended_at);
+    Some(if since.since(now) > SKEW_MAX { now } else { last.and_then(retry_at).unwrap_or(since.after(VERIFICATION_PERIOD)) })
+}
+
+fn retry_at(attempt: &BackupAttempt) -> Option<Timestamp> {
+    let delay = RETRY_DELAYS.get(attempt.failure.as_ref()?.count.checked_sub(1)? as usize)?;
+    Some(attempt.ended_at.after(*delay))
+}
+
+/// A time that a faster clock has written does not count, because it would silence the schedule.
+fn occurrence_after(
+    state: &State,
+    coverage: &Coverage,
+    source: &BackupSource,
+    last: Option<Timestamp>,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let settings = active_settings(state).filter(|_| !source.is_retired && !awaits_recovery(state, source))?;
+    let starts = [last, Some(source.created_at), settings.enabled_at].into_iter().flatten();
+    let Some(since) = starts.filter(|time| time.since(now) <= SKEW_MAX).max() else { return Some(now) };
+    let of_label = |schedule: &Option<String>| {
+        let own = schedule.as_ref().and_then(|schedule| Calendar::parse(schedule, &settings.timezone).ok()?.first_after(since));
+        own.or_else(|| next_run_at(settings, since))
+    };
+    coverage.data_of(source).map_or_else(|| of_label(&None), |data| data.schedules.iter().filter_map(of_label).min())
+}
+
+pub(super) fn awaits_recovery(state: &State, source: &BackupSource) -> bool {
+    let copy = source.location().and_then(|location| state.volumes().named(&location.name)?.copies.get(&location.node));
+    copy.is_some_and(|copy| copy.recovery.is_some())
+}

@@ -1,0 +1,309 @@
+//! Tests what the backups cover, when they run, and that no failure costs an earlier snapshot.
+
+use super::*;
+use std::collections::BTreeMap;
+use swarm_planner::backups::{self, BackupError, BackupStep, Coverage, StepAction, StepOutput};
+use swarm_state::{BackupRunKind, BackupSettings, BackupSnapshot, BackupSource};
+use swarm_types::backup::{BackupKey, BackupTarget};
+use swarm_types::backup_policy::{DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, SCHEDULE_LABEL};
+
+const HOUR: u64 = 3600;
+const DAY: u64 = 24 * HOUR;
+
+/// A leader that executes one step at a time on a target in memory.
+struct Leader {
+    world: World,
+    repositories: BTreeMap<String, Vec<BackupSnapshot>>,
+    /// The size of the next snapshots.
+    bytes: u64,
+    /// The step with this description fails.
+    failing: &'static str,
+}
+
+fn settings(url: &str, retention: &str) -> BackupSettings {
+    BackupSettings {
+        version: Version::default(),
+        target: BackupTarget { url: url.to_owned(), ..BackupTarget::default() },
+        key: BackupKey::from_random([1; 32]),
+        schedule: "@daily".to_owned(),
+        timezone: "UTC".to_owned(),
+        retention: retention.parse().expect("it is valid"),
+        enabled_at: None,
+    }
+}
+
+impl Leader {
+    /// Starts at midnight.
+    fn new(mut world: World, retention: &str) -> Self {
+        // This creates the cluster object.
+        world.history_limit(5);
+        world.settle();
+        let settings = settings("s3://a", retention);
+        world.now = backups::next_run_at(&settings, world.now).expect("the schedule recurs");
+        world.commit(Actor::Operator, backups::enable(&world.state, settings, &[], world.now).expect("the target is empty"));
+        let mut leader = Self { world, repositories: BTreeMap::new(), bytes: 500 << 20, failing: "" };
+        assert_eq!(leader.work_after(0), "");
+        leader
+    }
+
+    fn steps(&mut self) -> Vec<BackupStep> {
+        let world = &mut self.world;
+        let plan = backups::plan_backups(&world.state, &Coverage::of(&world.state), world.now, &mut world.ids);
+        world.commit(Actor::Planner, plan.changes);
+        let mut steps = backups::next_steps(&world.state, &Coverage::of(&world.state), &[], Timestamp::default(), world.now);
+        steps.sort_by_key(describe);
+        steps
+    }
+
+    /// Returns the backups that were attempted, without those of the images.
+    fn work_after(&mut self, seconds: u64) -> String {
+        self.world.advance(seconds);
+        let mut log = Vec::new();
+        while let Some(step) = self.steps().first() {
+            let outcome = if describe(step) == self.failing { Err("no space".to_owned()) } else { self.execute(step) };
+            self.world.commit(Actor::Planner, backups::record_step(&self.world.state, step, &outcome, self.world.now));
+            assert_eq!(backups::record_step(&self.world.state, step, &outcome, self.world.now), []);
+            log.extend(describe(step).strip_prefix("save ").filter(|name| *name != "images").map(str::to_owned));
+        }
+        log.join(", ")
+    }
+
+    fn execute(&mut self, step: &BackupStep) -> Result<StepOutput, String> {
+        let mut output = StepOutput { saved_records: self.world.state.backups().clone(), ..StepOutput::default() };
+        for source in &step.sources {
+            let stored = self.repositories.entry(source.repository.clone()).or_default();
+            match &step.action {
+                StepAction::Fail(reason) => return Err(reason.clone()),
+                StepAction::Verify(_) => output.snapshots.clone_from(stored),
+                StepAction::Prune => {
+                    output.snapshots.clone_from(stored);
+                    let ids = backups::snapshots_to_delete(source, stored);
+                    stored.retain(|snapshot| !ids.contains(&snapshot.id));
+                }
+                _ => {
+                    let id = self.world.state.applied().to_string();
+                    stored.push(BackupSnapshot { id, time: self.world.now, bytes: self.bytes, ..BackupSnapshot::default() });
+                    output.snapshots.extend(stored.last().cloned());
+                }
+            }
+        }
+        Ok(output)
+    }
+
+    /// Returns how many snapshots of `data` the target has afterwards.
+    fn nights(&mut self, count: usize) -> usize {
+        (0..count).for_each(|_| drop(self.work_after(DAY)));
+        self.stored().len()
+    }
+
+    fn stored(&mut self) -> &mut Vec<BackupSnapshot> {
+        let repository = self.source("data").repository.clone();
+        self.repositories.entry(repository).or_default()
+    }
+
+    fn source(&self, name: &str) -> Arc<BackupSource> {
+        Arc::clone(self.world.state.backups().sources().find(|source| source.name() == name).expect("the source exists"))
+    }
+
+    fn request(&mut self, name: &str) -> Result<(), BackupError> {
+        let world = &mut self.world;
+        let (_, changes) = backups::request_run(&world.state, BackupRunKind::Backup, &|it| it.name() == name, world.now, &mut world.ids)?;
+        world.commit(Actor::Operator, changes);
+        Ok(())
+    }
+
+    fn is_overdue(&self) -> bool {
+        let state = &self.world.state;
+        backups::overdue_since(state, &Coverage::of(state), &self.source("data"), self.world.now).is_some()
+    }
+}
+
+fn describe(step: &BackupStep) -> String {
+    let mut names = Vec::from_iter(step.sources.iter().map(|source| source.name()));
+    names.sort_unstable();
+    let names = names.join("+");
+    match &step.action {
+        StepAction::Verify(part) => format!("verify {names} {}", part.unwrap_or(0)),
+        StepAction::Prune => format!("prune {names}"),
+        StepAction::Fail(reason) => format!("save {names}: {reason}"),
+        _ => format!("save {names}"),
+    }
+}
+
+fn coverage(world: &World) -> String {
+    let Coverage { covered, uncovered } = Coverage::of(&world.state);
+    let covered = covered.into_iter().map(|data| format!("{}@{}", data.location.name, data.location.hostname));
+    Vec::from_iter(covered.chain(uncovered.into_iter().map(|data| format!("{}={:?}", data.location.name, data.gap)))).join(" ")
+}
+
+#[test]
+fn labels_exclude_a_volume_and_include_a_bind() {
+    let mut world = World::with_nodes(1).service_with("db", 1, mount("data cache")).settled();
+    world.update("db", |spec| {
+        let bind = Mount { kind: MountType::Bind, source: "/srv/".into(), target: "/files".into(), ..Mount::default() };
+        spec.task_template
+            .container_spec
+            .get_or_insert_default()
+            .mounts
+            .extend([bind, Mount { target: "/tmp".into(), ..Mount::default() }]);
+    });
+    world.settle_for(10);
+    assert_eq!(coverage(&world), "cache@n1 data@n1 /srv=Bind db:/tmp=Anonymous");
+    world.update("db", both(label(EXCLUDE_LABEL, "/cache"), label(INCLUDE_LABEL, "/files")));
+    world.scale("db", 0);
+    world.settle_for(10);
+    assert_eq!(coverage(&world), "/srv@n1 data@n1 cache=Excluded");
+    world.remove("db");
+    assert_eq!(coverage(&world.service_with("other", 1, mount("cache")).settled()), "cache@n1 data=Unused");
+}
+
+#[test]
+fn a_label_with_a_mistake_is_rejected() {
+    let world = database();
+    let mistakes = [(INCLUDE_LABEL, "/dat"), (DUMP_LABEL, "/dat:x"), (SCHEDULE_LABEL, "0 0 30 2 *"), (SCHEDULE_LABEL, "* * * * * *")];
+    for (name, value) in mistakes.into_iter().chain([(EXCLUDE_LABEL, "/data")]) {
+        let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
+        label(name, value)(&mut spec);
+        assert_eq!(backups::check_backup_spec(&spec, None).is_ok(), name == EXCLUDE_LABEL, "{value}");
+    }
+}
+
+#[test]
+fn data_that_tasks_use_together_is_saved_together_and_before_the_state() {
+    let world = World::with_nodes(1).service_with("db", 1, mount("data wal")).service_with("other", 1, mount("files")).settled();
+    let mut leader = Leader::new(world.service_with("log", 1, both(mount("logs"), label(sidecar::SIDECAR_LABEL, "db"))), "last=2");
+    leader.request("data").unwrap();
+    assert_eq!(leader.work_after(0), "data+logs+wal, state");
+    assert_eq!(leader.world.state.backups().active_runs().count(), 0);
+    assert_eq!([(); 4].map(|()| leader.request("data").is_ok()), [true, true, true, false]);
+    assert_eq!(leader.request("files"), Ok(()));
+}
+
+#[test]
+fn a_dump_does_not_delay_the_other_data_of_its_node() {
+    let world = World::with_nodes(1).service_with("db", 1, both(mount("data"), label(DUMP_LABEL, "/data:dump")));
+    let mut leader = Leader::new(world.service_with("a", 1, mount("one")).service_with("b", 1, mount("two")), "last=2");
+    leader.world.advance(DAY);
+    assert_eq!(Vec::from_iter(leader.steps().iter().map(describe)), ["save data", "save images", "save one"]);
+}
+
+#[test]
+fn a_dead_node_fails_only_its_own_data_which_is_retried_and_becomes_overdue() {
+    for world in [database(), World::with_nodes(1).global_with("agent", mount("data"))] {
+        let mut leader = Leader::new(world, "last=1");
+        assert_eq!(leader.work_after(DAY), "data, state");
+        leader.world.down("n1");
+        leader.world.settle();
+        let failed = "data: node n1 is down, state";
+        assert_eq!([DAY, 599, 1, HOUR, HOUR].map(|seconds| leader.work_after(seconds)), [failed, "", failed, failed, ""]);
+        assert!(!leader.is_overdue());
+        assert_eq!((leader.nights(3), leader.is_overdue()), (1, true));
+    }
+}
+
+#[test]
+fn schedules_follow_labels_outages_and_a_clock_that_goes_back() {
+    let mut leader = Leader::new(database(), "last=1");
+    assert_eq!([HOUR, 400 * DAY, HOUR].map(|seconds| leader.work_after(seconds)), ["", "data, state", ""]);
+    leader.world.set_clock_back(390 * 24 * 3600);
+    assert_eq!([0, HOUR].map(|seconds| leader.work_after(seconds)), ["data, state", ""]);
+    leader.world.update("db", both(label(SCHEDULE_LABEL, "@hourly"), label(KEEP_LABEL, "last=3")));
+    assert_eq!([HOUR; 3].map(|seconds| leader.work_after(seconds)), ["data, state"; 3]);
+    assert_eq!(leader.stored().len(), 3);
+    leader.world.commit(Actor::Operator, backups::disable(&leader.world.state, leader.world.now).unwrap());
+    assert_eq!((&*leader.work_after(DAY), leader.is_overdue(), leader.request("data")), ("", false, Err(BackupError::Disabled)));
+}
+
+#[test]
+fn retention_keeps_the_last_snapshot_of_each_period_and_outlived_strays_go() {
+    let mut leader = Leader::new(database(), "daily=2,weekly=3,monthly=2");
+    leader.world.now = Timestamp::parse("2100-01-24T00:00:00Z").unwrap();
+    let stray = BackupSnapshot { id: "unrecorded".to_owned(), time: leader.world.now, ..BackupSnapshot::default() };
+    leader.stored().push(stray);
+    assert_eq!(leader.nights(2), 3);
+    leader.nights(23);
+    let days = Vec::from_iter(leader.stored().iter().map(|snapshot| snapshot.time.to_string()[5..10].to_owned()));
+    assert_eq!(days, ["01-31", "02-07", "02-14", "02-17", "02-18"]);
+}
+
+#[test]
+fn no_snapshot_is_deleted_until_the_data_and_the_state_are_saved() {
+    for (failing, count) in [("save data", 1), ("save state", 4), ("prune data", 4)] {
+        let mut leader = Leader::new(database(), "last=1");
+        leader.nights(1);
+        let first = leader.stored()[0].clone();
+        leader.failing = failing;
+        assert_eq!((leader.nights(3), &leader.stored()[0]), (count, &first), "{failing}");
+        leader.failing = "";
+        assert_eq!(leader.nights(1), 1, "{failing}");
+    }
+}
+
+#[test]
+fn a_volume_that_is_suddenly_empty_pushes_out_nothing_until_it_is_back_or_accepted() {
+    for (bytes, is_accepted) in [(0, true), (40 << 20, false)] {
+        let mut leader = Leader::new(database(), "last=2");
+        leader.nights(2);
+        let good = leader.stored().clone();
+        leader.bytes = bytes;
+        assert_eq!((leader.nights(5), &leader.stored()[..2]), (4, &good[..]));
+        assert_eq!(leader.source("data").shrunk_from().unwrap().id, good[1].id);
+        if is_accepted {
+            leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
+        } else {
+            leader.bytes = good[1].bytes;
+        }
+        assert_eq!((leader.nights(1), leader.source("data").shrunk_from()), (2, None));
+    }
+}
+
+#[test]
+fn each_day_verifies_the_next_part_and_a_failed_part_is_repeated() {
+    let mut leader = Leader::new(database(), "last=9");
+    let status = |leader: &Leader| {
+        let source = leader.source("data");
+        (source.next_part.unwrap(), source.last_verification.as_ref().unwrap().failure.is_some())
+    };
+    leader.failing = "verify data 3";
+    leader.nights(5);
+    assert_eq!(status(&leader), (3, true));
+    leader.failing = "";
+    leader.nights(1);
+    assert_eq!(status(&leader), (4, false));
+    leader.stored().remove(0);
+    assert_eq!(leader.nights(1), leader.source("data").snapshots.len());
+    assert!(leader.source("data").last_prune.clone().unwrap().failure.unwrap().error.ends_with("is missing in the target"));
+}
+
+#[test]
+fn a_repository_follows_a_move_and_outlives_its_service_but_not_for_another_stack() {
+    let mut leader = Leader::new(database(), "last=9");
+    leader.nights(1);
+    leader.world.advance(DAY);
+    start(&mut leader.world, "data", "n2").unwrap();
+    assert_eq!(leader.work_after(0), "");
+    advance_to(&mut leader.world, MovePhase::Completed);
+    leader.world.settle();
+    assert_eq!(leader.work_after(0), "data, state");
+    assert_eq!((leader.stored().len(), &*leader.source("data").location().unwrap().hostname), (2, "n2"));
+    leader.world.remove("db");
+    assert_eq!((leader.nights(2), leader.source("data").is_retired), (2, true));
+    leader.world = leader.world.service_with("db", 1, sticky("data")).settled();
+    assert_eq!(leader.nights(1), 3);
+    leader.world.update("db", label(STACK_LABEL, "other"));
+    leader.work_after(0);
+    assert!(leader.world.state.backups().sources_of("data").all(|(source, _)| source.snapshots.is_empty() == source.stack().is_some()));
+}
+
+#[test]
+fn records_stay_only_with_a_target_that_has_their_snapshots() {
+    let mut leader = Leader::new(database(), "last=1");
+    leader.nights(1);
+    let own = [leader.source("state").snapshots[0].id.clone()];
+    let deleted = |url, listed: &[String]| {
+        let changes = backups::enable(&leader.world.state, settings(url, "last=1"), listed, leader.world.now);
+        changes.map(|changes| changes.iter().filter(|change| matches!(change, Change::Delete { .. })).count())
+    };
+    assert_eq!([deleted("s3://a", &own), deleted("s3://copy", &own), deleted("s3://a", &[])], [Ok(0), Ok(0), Ok(3)]);
+    assert_eq!(deleted("s3://b", &["other".to_owned()]), Err(BackupError::ForeignTarget("s3://b".to_owned())));
+}
