@@ -9,7 +9,7 @@ use crate::{
     node_reports::{AutoscaleStatuses, FindingsCache, UsageCache},
     node_streams::NodeStreams,
     store::Store,
-    volumes::MoveProgress,
+    volumes::{BackupProgress, MoveProgress},
 };
 use axum::body::Body;
 use futures_util::future::BoxFuture;
@@ -72,6 +72,7 @@ pub struct Context {
     pub(super) events: EventLog,
     pub(super) logs: Logs,
     pub(crate) move_progress: MoveProgress,
+    pub(crate) backup_progress: BackupProgress,
     pub(crate) usage: UsageCache,
     pub(crate) autoscaling: AutoscaleStatuses,
     pub(super) findings: Arc<FindingsCache>,
@@ -107,6 +108,7 @@ impl Context {
             events,
             logs,
             move_progress: MoveProgress::default(),
+            backup_progress: BackupProgress::default(),
             usage: UsageCache::default(),
             autoscaling: AutoscaleStatuses::default(),
             findings,

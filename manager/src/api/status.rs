@@ -273,7 +273,7 @@ macro_rules! convert_errors {
 
 convert_errors! {
     DecodeError, QueryError, FilterError, LogsError, MalformedSpec, AmbiguousPrefix, PolicyError => BAD_REQUEST;
-    AffinityError, CanaryError, SidecarError, ScheduleError, UnresolvedVolume => BAD_REQUEST;
+    AffinityError, CanaryError, SidecarError, ScheduleError, UnresolvedVolume, swarm_planner::backups::BackupError => BAD_REQUEST;
     InvalidSpec, InvalidPayload, InvalidReference, MalformedLabel, ConstraintError => Rpc(InvalidArgument);
     BodyError { BodyError::TooLarge => Plain(StatusCode::PAYLOAD_TOO_LARGE) } => BAD_REQUEST;
     Box<BatchTooLarge> => Plain(StatusCode::PAYLOAD_TOO_LARGE);

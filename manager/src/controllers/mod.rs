@@ -7,6 +7,7 @@ pub(crate) mod driver;
 
 pub(crate) mod alerts;
 pub(crate) mod autoscaler;
+pub(crate) mod backups;
 mod canaries;
 pub(crate) mod certificates;
 pub(crate) mod deployer;
@@ -22,7 +23,14 @@ mod volume_records;
 pub use hints::HintSender;
 pub use planner::PlannerMetrics;
 
-use crate::{api::Context, dispatcher::Dispatcher, loops::Loops, node_reports::UsageLink, store::Store, volumes::VolumeCopier};
+use crate::{
+    api::Context,
+    dispatcher::Dispatcher,
+    loops::Loops,
+    node_reports::UsageLink,
+    store::Store,
+    volumes::{BackupRunner, VolumeCopier},
+};
 use driver::{Controller, LeaderTerm, drive};
 use futures_util::FutureExt as _;
 use std::sync::Arc;
@@ -34,6 +42,7 @@ pub struct Dependencies {
     pub dispatcher: Dispatcher,
     pub usage_link: Arc<dyn UsageLink>,
     pub copier: Arc<dyn VolumeCopier>,
+    pub backup_runner: Arc<dyn BackupRunner>,
     pub hint_sender: HintSender,
     pub planner_metrics: PlannerMetrics,
 }
@@ -55,6 +64,7 @@ impl Dependencies {
         start.run(|it, _| registry_logins::RegistryLogins::new(it.context.clone()));
         start.run(|it, _| image_manifests::ImageManifests::new(it.context.clone()));
         start.run(|_, _| root_rotation::RootRotation);
+        start.run(|it, _| backups::Backups::new(Arc::clone(&it.backup_runner), it.context.backup_progress.clone()));
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
         start.run(|it, term| alerts::Alerts::new(it.context.clone(), term));
         let sender = Arc::clone(&self.context.alert_sender);

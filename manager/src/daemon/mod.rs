@@ -146,6 +146,7 @@ async fn start(
         dispatcher: dispatcher.clone(),
         usage_link: Arc::clone(&leader_client) as Arc<_>,
         copier: Arc::new(handlers.streams.clone()),
+        backup_runner: Arc::new(handlers.streams.clone()),
         hint_sender: HintSender::over_udp(addresses.subscribe(), Arc::clone(&live)),
         planner_metrics: PlannerMetrics::default(),
     };

@@ -1,9 +1,11 @@
 //! Declares what the leader needs from the nodes to find and to move volumes, and counts that work. `controllers/` drives it.
 
+mod backups;
 mod copier;
 mod monitoring;
 mod restorer;
 
+pub use backups::{BackupFuture, BackupOrder, BackupProgress, BackupRunner, DataOrder, RepositoryOrder, write_state_backup};
 pub use copier::{CopyError, CopyOrder, VolumeCopier};
 pub use monitoring::MoveProgress;
 pub(crate) use monitoring::add_volume_metrics;

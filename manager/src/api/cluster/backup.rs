@@ -11,43 +11,25 @@ use crate::{
         status::{ApiResult, empty},
     },
     body_writer::write_body,
+    volumes::write_state_backup,
 };
 use axum::{body::Body, response::IntoResponse as _};
 use futures_util::StreamExt as _;
 use http::{StatusCode, header::CONTENT_TYPE};
-use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 use swarm_access::View;
 use swarm_state::{Change, Cluster, Object, State};
-use swarm_types::backup::{BackupHeader, FORMAT, TRAILER, VERSION};
 use tokio::sync::watch;
 
 /// Limits a backup while the cluster commits writes. Encoding, compression and encryption at this rate take about a sixth of a core.
 const BUSY_BYTES_PER_SECOND: f64 = 16e6;
 
 pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    let state = &view.state;
-    let header = BackupHeader {
-        format: FORMAT,
-        version: VERSION.to_owned(),
-        created_at: crate::now(),
-        cluster_id: require_cluster(state)?.id(),
-        index: state.applied(),
-        nodes: state.node_count(),
-        services: state.services().count(),
-        tasks: state.task_count(),
-        networks: state.live_networks().count(),
-        secrets: state.secrets().count(),
-        configs: state.configs().count(),
-    };
-    tracing::info!(index = header.index, caller = request.caller.name(), "a client reads a backup");
-    let state = state.clone();
-    let body = write_body(move |out| {
-        writeln!(out, "{}", serde_json::to_string(&header)?)?;
-        state.write_to(out).map_err(io::Error::other)?;
-        out.write_all(TRAILER)
-    });
+    let state = view.state.clone();
+    require_cluster(&state)?;
+    tracing::info!(index = state.applied(), caller = request.caller.name(), "a client reads a backup");
+    let body = write_body(move |out| write_state_backup(&state, crate::now(), out));
     Ok(([(CONTENT_TYPE, "application/octet-stream")], yield_to_writes(body, context.store.watch_state())).into_response())
 }
 
@@ -85,7 +67,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_chunk_after_a_commit_is_delayed() {
         let (state_tx, state_rx) = watch::channel(State::default());
-        let chunks = futures_util::stream::repeat_with(|| io::Result::Ok(vec![0; 160_000]));
+        let chunks = futures_util::stream::repeat_with(|| std::io::Result::Ok(vec![0; 160_000]));
         let mut chunks = yield_to_writes(Body::from_stream(chunks), state_rx).into_data_stream();
         for commits in [false, true, false] {
             if commits {

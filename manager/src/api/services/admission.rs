@@ -485,6 +485,7 @@ pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service
     }
     swarm_planner::check_schedule_spec(spec, existing, crate::now())?;
     swarm_planner::check_sticky_spec(spec)?;
+    swarm_planner::backups::check_backup_spec(spec, existing)?;
     check_canary_spec(spec)?;
     let new = malformed.into_iter().find(|label| existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value)));
     new.map_or(Ok(()), |label| Err(label.into()))

@@ -1,0 +1,103 @@
+//! Declares what the leader asks of the nodes and of the target for a backup, and counts the bytes.
+
+use super::copier::CopyError;
+use futures_util::future::BoxFuture;
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+use swarm_planner::backups::DumpCommand;
+use swarm_state::{SavedImage, State};
+use swarm_types::{
+    BackupSourceId, NodeId, Timestamp,
+    backup::{BackupHeader, FORMAT, TRAILER, VERSION},
+};
+use swarm_volumes::backup::{Operation, Progress, Report, Repository, Snapshot};
+use tokio::sync::watch;
+
+/// The repository of one source, and the receiver of the progress.
+#[derive(Debug, Clone)]
+pub struct RepositoryOrder {
+    pub repository: Repository,
+    pub progress_tx: Arc<watch::Sender<Progress>>,
+}
+
+/// The data that one node freezes together.
+#[derive(Debug, Clone)]
+pub struct BackupOrder {
+    pub node: NodeId,
+    pub hostname: String,
+    /// The time of all snapshots.
+    pub time: Timestamp,
+    pub freeze_limit: Duration,
+    pub data: Vec<DataOrder>,
+}
+
+#[derive(Debug, Clone)]
+pub struct DataOrder {
+    /// The name of a volume, or the path of a bind.
+    pub name: String,
+    pub dump: Option<DumpCommand>,
+    pub destination: RepositoryOrder,
+}
+
+pub type BackupFuture<'a, T> = BoxFuture<'a, Result<T, CopyError>>;
+
+/// Every call may be dropped or repeated, and fails by itself when it stalls. A returned snapshot is complete in the target.
+pub trait BackupRunner: Send + Sync {
+    /// Returns one snapshot for each of `order.data`, in that order.
+    fn save_data<'a>(&'a self, order: &'a BackupOrder) -> BackupFuture<'a, Vec<Snapshot>>;
+
+    fn save_images<'a>(&'a self, order: &'a RepositoryOrder, time: Timestamp) -> BackupFuture<'a, (Snapshot, Vec<SavedImage>)>;
+
+    /// Saves the output of [`write_state_backup`].
+    fn save_state<'a>(&'a self, order: &'a RepositoryOrder, state: State, time: Timestamp) -> BackupFuture<'a, Snapshot>;
+
+    /// Runs an operation without a transfer.
+    fn maintain<'a>(&'a self, order: &'a RepositoryOrder, operation: Operation) -> BackupFuture<'a, Report>;
+}
+
+/// Writes the stream that [`swarm_types::backup`] describes. It blocks, and makes many small writes.
+pub fn write_state_backup(state: &State, time: Timestamp, out: &mut impl Write) -> io::Result<()> {
+    let header = BackupHeader {
+        format: FORMAT,
+        version: VERSION.to_owned(),
+        created_at: time,
+        cluster_id: state.cluster().ok_or_else(|| io::Error::other("the state has no cluster"))?.id(),
+        index: state.applied(),
+        nodes: state.node_count(),
+        services: state.services().count(),
+        tasks: state.task_count(),
+        networks: state.live_networks().count(),
+        secrets: state.secrets().count(),
+        configs: state.configs().count(),
+    };
+    writeln!(out, "{}", serde_json::to_string(&header)?)?;
+    state.write_to(out).map_err(|error| match error {
+        swarm_state::snapshot::SnapshotError::Io(error) => error,
+        other => io::Error::other(other),
+    })?;
+    out.write_all(TRAILER)
+}
+
+/// The progress of the steps that run on this manager. Clones share their values.
+#[derive(Debug, Clone, Default)]
+pub struct BackupProgress(Arc<Mutex<BTreeMap<BackupSourceId, Weak<watch::Sender<Progress>>>>>);
+
+impl BackupProgress {
+    /// Returns `None` unless a step works on the source.
+    #[must_use]
+    pub fn of(&self, id: BackupSourceId) -> Option<Progress> {
+        self.0.lock().expect("the lock is not poisoned").get(&id)?.upgrade().map(|progress_tx| *progress_tx.borrow())
+    }
+
+    pub(crate) fn start(&self, id: BackupSourceId) -> Arc<watch::Sender<Progress>> {
+        let progress_tx = Arc::default();
+        let mut steps = self.0.lock().expect("the lock is not poisoned");
+        steps.retain(|_, step| step.strong_count() > 0);
+        steps.insert(id, Arc::downgrade(&progress_tx));
+        progress_tx
+    }
+}
