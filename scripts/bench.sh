@@ -43,6 +43,8 @@ case " $* " in *" hosts "*)
 	;;
 esac
 
+case " $* " in *" volume-backup "* | *" backup-memory "*) sh scripts/fetch.sh restic moto ;; esac
+
 sh scripts/web.sh
 cargo build --release --locked --workspace
 

@@ -13,6 +13,8 @@ pub struct ResourceUsage {
     pub rss_max: u64,
     /// User and system CPU time.
     pub cpu: Duration,
+    /// The CPU time of the child processes that have ended.
+    pub children_cpu: Duration,
 }
 
 impl ResourceUsage {
@@ -24,13 +26,15 @@ impl ResourceUsage {
         // The process name is in parentheses and may contain spaces.
         let mut fields = stat.rsplit_once(')').context("no name in stat")?.1.split_ascii_whitespace().skip(11);
         let mut ticks = || -> Result<u64> { Ok(fields.next().context("stat is short")?.parse()?) };
-        let ticks = ticks()? + ticks()?;
+        let own_ticks = ticks()? + ticks()?;
+        let children_ticks = ticks()? + ticks()?;
         Ok(Self {
             rss: kib("VmRSS:").context("no VmRSS")? * 1024,
             rss_anon: kib("RssAnon:").context("no RssAnon")? * 1024,
             rss_max: kib("VmHWM:").context("no VmHWM")? * 1024,
             // Linux shows times in hundredths of a second on every architecture.
-            cpu: Duration::from_millis(ticks * 10),
+            cpu: Duration::from_millis(own_ticks * 10),
+            children_cpu: Duration::from_millis(children_ticks * 10),
         })
     }
 }

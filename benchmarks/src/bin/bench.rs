@@ -25,7 +25,7 @@ struct Arguments {
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     if arguments.names == ["list"] {
-        BENCHMARKS.iter().chain(LONG_BENCHMARKS).for_each(|benchmark| println!("{:<12}{}", benchmark.name, benchmark.title));
+        BENCHMARKS.iter().chain(LONG_BENCHMARKS).for_each(|benchmark| println!("{:<15}{}", benchmark.name, benchmark.title));
         return Ok(ExitCode::SUCCESS);
     }
     let mut failed = false;

@@ -16,6 +16,7 @@ mod proxy;
 mod ps;
 mod services;
 mod volume;
+mod volume_backup;
 mod web;
 mod writes;
 
@@ -35,6 +36,8 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     services::deploy::BENCHMARK,
     services::autoscale::BENCHMARK,
     services::alerts::BENCHMARK,
+    volume_backup::BENCHMARK,
+    volume_backup::MEMORY,
     hosts::BENCHMARK,
     faults::outage::BENCHMARK,
     faults::power_cut::BENCHMARK,

@@ -9,7 +9,7 @@ use swarm_testkit::{BUSYBOX, Cluster, run_with_timeout};
 
 pub(super) const BENCHMARK: Benchmark = Benchmark { name: "volume", title: "Moving a volume between two workers over 1 Gbit/s", run };
 
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 const SOURCE: u8 = 2;
 const TARGET: u8 = 3;
 const TAR_PORT: u16 = 5001;
@@ -145,11 +145,11 @@ fn wait_for_times(cluster: &Cluster, host: u8, name: &str, count: usize) -> Resu
     })
 }
 
-fn data_dir(cluster: &Cluster, host: u8, name: &str) -> String {
+pub(super) fn data_dir(cluster: &Cluster, host: u8, name: &str) -> String {
     format!("{}/volumes/{name}/_data", cluster.host(host).docker_data().display())
 }
 
-fn shell(cluster: &Cluster, host: u8, script: &str) -> Result<String> {
+pub(super) fn shell(cluster: &Cluster, host: u8, script: &str) -> Result<String> {
     let mut command = cluster.host(host).command("bash");
     command.args(["-ec", script]);
     run_with_timeout(command, TIMEOUT, None)?.ok()
