@@ -5,7 +5,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds compose traefik chaos data upgrades acme containerd wireguard packages guests"
+all_parts="test seeds compose traefik chaos data backups upgrades acme containerd wireguard packages guests"
 packed_programs=${SWARM_BIN_DIR:-}
 # The options of a partial run must not weaken this one.
 unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
@@ -40,6 +40,16 @@ run_data() (
 	export SWARM_DATA_SEED="${SWARM_DATA_SEED:-$(date +%s)}"
 	run_checks "SWARM_DATA_STEPS=${SWARM_DATA_STEPS:-50}" "data: PostgreSQL"
 )
+
+# Unlike the S3 server of `make test`, these check signatures. Garage ignores the conditions of a write.
+run_backups() {
+	prefix=$target/tools/garage-2.2.0-minio-2025.01
+	[ -x "$prefix/bin/minio" ] || micromamba create -q -y -p "$prefix" -c conda-forge garage=2.2.0 minio-server=2025.01 || return
+	sh scripts/fetch.sh oldest-docker newest-docker restic || return
+	for server in garage minio; do
+		for scenario in "disaster:" "faults of a backup:"; do run_checks "SWARM_S3_SERVER=$prefix/bin/$server" "$scenario" || return; done
+	done
+}
 
 # During `make release`, HEAD is the new release. Tags may be missing in a clone.
 run_upgrades() {

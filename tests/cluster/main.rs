@@ -1,6 +1,7 @@
 //! Runs every cluster test: `cluster-tests --help`.
 
 mod access;
+mod backups;
 mod compatibility;
 mod data;
 mod deployments;
@@ -33,6 +34,7 @@ fn list_scenarios() -> Vec<Scenario> {
         one_host::image_sharing::scenarios,
         workloads::scenarios,
         operations::trouble::scenarios,
+        backups::scenarios,
         data::scenarios,
         hosts::adoption::scenarios,
         proxy::scenarios,

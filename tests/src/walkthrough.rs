@@ -7,6 +7,7 @@
 //! A command in a `console wait` block is retried until its output matches. Every other command runs once and must succeed.
 
 use std::fs;
+use std::ops::Range;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -56,10 +57,26 @@ pub fn load_image(cluster: &Cluster, name: &str) -> Result<()> {
 ///
 /// A failed `console wait` command does not stop the run, because it only observes. Any other failure does.
 pub fn run_walkthrough(cluster: &Cluster, document: &str) -> Result<()> {
-    let path = repository_root().join(document);
-    let text = fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
-    let steps = parse_steps(&text).with_context(|| format!("in {}", path.display()))?;
-    ensure!(!steps.is_empty(), "{} has no commands", path.display());
+    run_lines(cluster, document, &read_document(document)?, 0..usize::MAX)
+}
+
+/// Like [`run_walkthrough`], from the heading `first` to just before the heading `end`.
+pub fn run_sections(cluster: &Cluster, document: &str, first: &str, end: Option<&str>) -> Result<()> {
+    let text = read_document(document)?;
+    let find_heading = |title: &str| {
+        text.lines().position(|line| line.strip_prefix("## ") == Some(title)).with_context(|| format!("{document} has no section {title}"))
+    };
+    run_lines(cluster, document, &text, find_heading(first)?..end.map_or(Ok(usize::MAX), find_heading)?)
+}
+
+fn read_document(document: &str) -> Result<String> {
+    fs::read_to_string(repository_root().join(document)).with_context(|| format!("could not read {document}"))
+}
+
+fn run_lines(cluster: &Cluster, document: &str, text: &str, lines: Range<usize>) -> Result<()> {
+    let mut steps = parse_steps(text).with_context(|| format!("in {document}"))?;
+    steps.retain(|step| lines.contains(&step.line));
+    ensure!(!steps.is_empty(), "{document} has no commands");
     let mut failures = Vec::new();
     for step in &steps {
         let start = Instant::now();
