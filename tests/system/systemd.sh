@@ -58,6 +58,21 @@ check_units() {
 	expect "a published port responds" is_published 8080
 }
 
+# The dump command holds the backup open until the file /proceed exists.
+check_volume_backup() {
+	inside sh -ec 'mkdir /mnt/backups && mount -t tmpfs backups /mnt/backups
+		swarm service create --name db --no-resolve-image --mount src=rows,dst=/www --mount type=bind,src=/busybox,dst=/bin/sh,ro --init \
+			--label "swarm.backup.dump=/www:/busybox seq 999999; until [ -e /proceed ]; do /busybox sleep 1; done" web
+		swarm backup enable file:///mnt/backups --key-file /root/backup.key
+		swarm backup run --detach rows' >/dev/null
+	expect "both processes of a backup run in scopes with a low weight" inside sh -c '[ "$(for pid in $(pidof swarm-backup); do
+		systemctl show --value --property CPUWeight "$(ps -o unit:99= "$pid")"; done | xargs)" = "10 10" ]'
+	inside docker --host unix:///run/swarm/swarm.sock exec db.1 /busybox touch /proceed
+	inside sh -c 'swarm backup run && swarm backup verify && swarm backup disable && swarm service rm db' >/dev/null ||
+		fail "the manager does not save to a directory that was mounted after its start"
+	expect "the task of the backup is gone" inside sh -c '! docker ps --all | grep db.1'
+}
+
 # usage: check_upgrades COUNT COMMAND...
 check_upgrades() {
 	count=$1
@@ -108,6 +123,7 @@ for release in "$@"; do
 	inside apt-get --simulate upgrade | grep 'Inst swarm' && fail "apt would replace the package"
 	start_swarm
 	check_units
+	check_volume_backup
 	check_upgrades 10 run_documented upgrade.md 'apt install'
 	run_documented install.md 'apt remove'
 	check_removal

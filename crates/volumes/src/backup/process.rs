@@ -46,7 +46,7 @@ impl BackupProcess {
         if let Some(peer) = &peer {
             peer.set_nonblocking(false)?;
         }
-        let child = Command::new(program)
+        let child = build_command(program)
             .stdin(OwnedFd::from(child_control))
             .stdout(peer.map_or_else(Stdio::null, |peer| OwnedFd::from(peer).into()))
             .spawn()
@@ -79,6 +79,18 @@ impl BackupProcess {
         self.child.kill()?;
         Err(VolumeError::Interrupted(format!("swarm-backup ended without a result ({})", self.child.wait()?)))
     }
+}
+
+/// The units of the daemons have a high weight and protected memory, and niceness has no effect between control groups. The process
+/// therefore gets a scope beside the containers, with a tenth of the weight of one. `systemd-run` becomes the program.
+fn build_command(program: &Path) -> Command {
+    if !std::fs::read_to_string("/proc/self/cgroup").is_ok_and(|groups| groups.contains("/swarm.slice/")) {
+        return Command::new(program);
+    }
+    let mut command = Command::new("systemd-run");
+    command.args(["--scope", "--quiet", "--collect", "--slice=system.slice", "--property=CPUWeight=10", "--property=IOWeight=10"]);
+    command.arg(program);
+    command
 }
 
 impl Write for BackupProcess {
