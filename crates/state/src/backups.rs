@@ -66,7 +66,7 @@ pub enum BackupSubject {
 pub struct SavedImage {
     /// A repository with a tag, or with the digest of a config.
     pub name: String,
-    /// That of the node that had the tag, because a tag may name one image per architecture. Empty for a digest.
+    /// A tag may name one image per architecture. Empty for a digest.
     pub architecture: String,
     /// The bytes of the archive that describe the image.
     pub description: std::ops::Range<u64>,

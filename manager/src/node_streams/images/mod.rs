@@ -1,10 +1,12 @@
 //! Finds the nodes that have an image, and relays its parts ([`swarm_protocol::images`]).
 
+mod backup;
 pub(super) mod rules;
 
 use super::{NodeStreams, OpenError};
 use crate::call::CallError;
 use axum::body::Body;
+use backup::{SavedArchive, backup_source_id};
 use bytes::Bytes;
 use futures_util::{
     FutureExt as _, StreamExt as _,
@@ -84,6 +86,9 @@ impl NodeStreams {
             let records = state.services().flat_map(|service| digests().filter_map(|digest| service.image_configs.get(digest)));
             response.recorded_configs = records.flatten().cloned().collect();
         }
+        if response.sources.is_empty() && is_for_task {
+            response.sources.extend(SavedArchive::newest(&state).and_then(|archive| archive.offer(caller, &name)));
+        }
         if response.sources.is_empty() && accepts_registry_digest && is_for_task {
             match puller(&state, caller, &query.name).filter(|node| *node != caller) {
                 Some(node) => response.puller = Some(state.hostname(node)),
@@ -162,16 +167,23 @@ impl NodeStreams {
             return Err(CallError::new(StatusCode::FORBIDDEN, "image sharing is off in this swarm"));
         }
         check_caller(&state, caller, &name, grant.as_ref())?;
+        if let Some(archive) = SavedArchive::newest(&state).filter(|_| source == backup_source_id()) {
+            return Ok(archive.serve(caller, &name, part).await);
+        }
         let is_trusted = settings.trusts(state.node(source).ok_or(OpenError::UnknownNode(source))?.role, &name);
         if name.digest().is_none() && !is_trusted {
             return Err(CallError::new(StatusCode::FORBIDDEN, format!("the tag {name} of a worker does not count; see --image-sharing")));
         }
         let runs_service = service.is_some_and(|service| ServiceSources::find(&state, caller, service, &name).contains(source));
         let query = ImageQuery::new(&name, is_trusted || runs_service);
+        Ok(self.request_part(source, ImageRequest { query, part }).await?)
+    }
+
+    async fn request_part(&self, source: NodeId, request: ImageRequest) -> Result<Body, OpenError> {
         // The source keeps its connection until the caller has read all bytes.
         let (reading_tx, reading_rx) = oneshot::channel::<()>();
         let to_node = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>().take_until(reading_rx));
-        let from_node = self.call(OpenStreamQuery { node: source, wait: false }, Some(ImageRequest { query, part }), to_node).await?;
+        let from_node = self.call(OpenStreamQuery { node: source, wait: false }, Some(request), to_node).await?;
         Ok(Body::from_stream(from_node.into_data_stream().inspect(move |_| {
             let _ = &reading_tx;
         })))

@@ -1,0 +1,140 @@
+//! Reads the selected images, and passes their archive to `swarm-backup`.
+
+use super::{
+    archive::{ArchiveWriter, ImageDescription, digest_of, list_layers},
+    parts::{PartStream, decode_transfer, read_json},
+    selection::{ImageOrigin, ImageUse, SelectedImage, list_used_images, query_for, select_origins},
+};
+use crate::node_streams::NodeStreams;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use std::{
+    io::{self, Write as _},
+    ops::Range,
+    sync::atomic::AtomicU64,
+};
+use swarm_protocol::images::{ImageManifest, ImageName, ImagePart, ImageRequest};
+use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
+use swarm_state::{SavedImage, State};
+use swarm_types::{Labels, Timestamp};
+use swarm_volumes::{
+    VolumeError,
+    backup::{Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path},
+};
+use tokio::{sync::mpsc, task::spawn_blocking};
+
+const ARCHIVE_NAME: &str = "images.tar";
+/// A search waits several seconds for a silent node.
+const CONCURRENT_SEARCHES_MAX: usize = 8;
+
+impl NodeStreams {
+    /// Dropping the future ends the process, and leaves no partial snapshot.
+    pub(in crate::node_streams) async fn back_up_images(
+        &self,
+        repository: Repository,
+        time: Timestamp,
+        done_bytes: &AtomicU64,
+    ) -> Result<(Snapshot, Vec<SavedImage>), VolumeError> {
+        let state = self.store.state();
+        let mut images = select_images(self, &state).await?;
+        let transfer = Transfer::SaveStream { name: ARCHIVE_NAME.to_owned(), labels: Labels::new() };
+        let job =
+            Job::Manager(Box::new(repository), Box::new(Operation::Local(Access::Append { time, hostname: String::new() }, transfer)));
+        loop {
+            let mut process = BackupProcess::start(&program_path()?, &job, None)?;
+            let _guard = process.cancel_guard()?;
+            let (chunks_tx, mut chunks_rx) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
+            let upload = spawn_blocking(move || {
+                std::iter::from_fn(|| chunks_rx.blocking_recv()).try_for_each(|chunk| process.write_all(&chunk)).map(|()| process)
+            });
+            let written = write_archive(self, &mut images, ArchiveWriter::new(chunks_tx, done_bytes)).await;
+            // A failure of the process also fails the archive, so it comes first.
+            let process = upload.await.map_err(io::Error::other)??;
+            if let Some(saved) = written? {
+                let report = spawn_blocking(move || process.wait(&mut io::sink(), &mut |_| {})).await.map_err(io::Error::other)??;
+                return Ok((report.into_snapshot()?, saved));
+            }
+        }
+    }
+}
+
+pub(super) async fn select_images<'a>(streams: &NodeStreams, state: &'a State) -> Result<Vec<SelectedImage<'a>>, VolumeError> {
+    let searches = Vec::from_iter(list_used_images(state).into_iter().map(|(name, image_use)| async move {
+        let search = streams.search(&query_for(&name)).await;
+        select_origins(state, &name, image_use, search)
+    }));
+    stream::iter(searches).buffered(CONCURRENT_SEARCHES_MAX).try_concat().await
+}
+
+/// Returns `None` if an origin has failed and was dropped. The caller then starts a new archive.
+pub(super) async fn write_archive(
+    streams: &NodeStreams,
+    images: &mut [SelectedImage<'_>],
+    mut archive: ArchiveWriter<'_>,
+) -> Result<Option<Vec<SavedImage>>, VolumeError> {
+    let mut saved = Vec::new();
+    for image in images {
+        while let Some(&origin) = image.origins.front() {
+            match copy_image(streams, &image.name, origin, &mut archive).await {
+                Ok(Some(description)) => {
+                    saved.push(SavedImage { name: image.name.to_string(), architecture: image.architecture.clone(), description });
+                    break;
+                }
+                Ok(None) => _ = image.origins.pop_front(),
+                Err(error) => return drop_failed_origin(&streams.store.state(), image, error).map(|()| None),
+            }
+        }
+    }
+    archive.finish().await?;
+    Ok(Some(saved))
+}
+
+/// Fails with the last origin. An image that only a rollback needs may be lost for good, and must not fail each later backup.
+fn drop_failed_origin(state: &State, image: &mut SelectedImage<'_>, mut error: VolumeError) -> Result<(), VolumeError> {
+    let is_lost = matches!((image.origins.front(), &error), (Some(ImageOrigin::Backup(..)), VolumeError::Refused(_)));
+    let origin = match image.origins.pop_front() {
+        Some(ImageOrigin::Node { id, .. }) => format!("node {}", state.hostname(id)),
+        _ => "the last backup".to_owned(),
+    };
+    let (VolumeError::Refused(text) | VolumeError::Interrupted(text)) = &mut error;
+    *text = format!("could not read the image {} from {origin}: {text}", image.name);
+    tracing::warn!("{error}");
+    let is_dispensable = is_lost && image.image_use == ImageUse::PreviousSpec;
+    if image.origins.is_empty() && !is_dispensable { Err(error) } else { Ok(()) }
+}
+
+/// Returns `None` and writes nothing if the config has another digest. The node then has a copy of a registry's image.
+async fn copy_image(
+    streams: &NodeStreams,
+    name: &ImageName,
+    origin: ImageOrigin<'_>,
+    archive: &mut ArchiveWriter<'_>,
+) -> Result<Option<Range<u64>>, VolumeError> {
+    let manifest: ImageManifest = read_json(open_part(streams, name, origin, ImagePart::Manifest).await?).await?;
+    if name.digest().is_some_and(|digest| digest != digest_of(&manifest.config)) {
+        return Ok(None);
+    }
+    let forces_export = matches!(origin, ImageOrigin::Node { forces_export: true, .. });
+    let mut layers = Vec::new();
+    for (diff_id, size) in list_layers(&manifest)? {
+        let range = match archive.find_layer(&diff_id) {
+            Some(range) => range,
+            None => {
+                let content = open_part(streams, name, origin, ImagePart::Layer { diff_id: diff_id.clone(), forces_export }).await?;
+                archive.add_layer(&diff_id, size, content).await?
+            }
+        };
+        layers.push((diff_id, range));
+    }
+    archive.add_image(name, &ImageDescription { config: manifest.config, layers }).await.map(Some)
+}
+
+async fn open_part(streams: &NodeStreams, name: &ImageName, origin: ImageOrigin<'_>, part: ImagePart) -> Result<PartStream, VolumeError> {
+    match origin {
+        ImageOrigin::Backup(archive, image) => archive.open_part(image, part).await,
+        ImageOrigin::Node { id, .. } => {
+            let transfer = streams.request_part(id, ImageRequest { query: query_for(name), part }).await;
+            decode_transfer(transfer.map_err(|error| VolumeError::Interrupted(error.to_string()))?).await
+        }
+    }
+}
