@@ -234,6 +234,15 @@ impl Api {
         Ok(self.client.post(path).send().await?.stream())
     }
 
+    pub(crate) async fn post_with_query<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        body: &impl Serialize,
+    ) -> CliResult<T> {
+        Ok(self.client.post(path).queries(query.iter().copied()).json(body).fetch().await?)
+    }
+
     /// Posts binary data and decodes the response.
     pub(crate) async fn post_bytes<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)], body: Vec<u8>) -> CliResult<T> {
         Ok(self.client.post(path).queries(query.iter().copied()).body("application/octet-stream", body).fetch().await?)

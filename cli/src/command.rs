@@ -100,7 +100,7 @@ enum RootCommand {
     #[command(override_usage = "[OPTIONS] FILE|DIRECTORY")]
     Backup(BackupArgs),
     /// Start a swarm from a backup
-    #[command(override_usage = "[OPTIONS] FILE")]
+    #[command(override_usage = "[OPTIONS] FILE|URL")]
     Restore(RestoreArgs),
     /// Change the addresses of this node, or point it to a manager that moved
     #[command(override_usage = "[OPTIONS] [MANAGER]")]

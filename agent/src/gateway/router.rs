@@ -186,6 +186,7 @@ impl Gateway {
             Handler::Init => host.init(request).await,
             Handler::Join => host.join(request).await,
             Handler::Restore => host.restore(request, &target.query).await,
+            Handler::RestoreFromTarget => host.restore_from_target(request, &target.query).await,
             Handler::Reconnect => host.reconnect(request).await,
             Handler::Leave => host.leave(&target.query).await,
             Handler::Unlock => host.unlock(request).await,

@@ -38,6 +38,7 @@ const ROUTES: &[Route] = &[
     route("POST", "/swarm/init", HOST, Init),
     route("POST", "/swarm/join", HOST, Join),
     route("POST", "/swarm/restore", HOST, Restore),
+    route("POST", "/swarm/restore/target", HOST, RestoreFromTarget),
     route("POST", "/swarm/reconnect", HOST, Reconnect),
     route("POST", "/swarm/leave", HOST, Leave),
     route("POST", "/swarm/unlock", HOST, Unlock),
@@ -142,6 +143,7 @@ const ROUTES: &[Route] = &[
     route("*", "/swarm/init", ALL, Reject),
     route("*", "/swarm/join", ALL, Reject),
     route("*", "/swarm/restore", ALL, Reject),
+    route("*", "/swarm/restore/target", ALL, Reject),
     route("*", "/swarm/reconnect", ALL, Reject),
     route("*", "/swarm/leave", ALL, Reject),
     route("*", "/swarm/unlock", ALL, Reject),
@@ -186,6 +188,7 @@ pub(super) enum Handler {
     Init,
     Join,
     Restore,
+    RestoreFromTarget,
     Reconnect,
     Leave,
     Unlock,
@@ -328,7 +331,10 @@ mod tests {
     fn a_node_stream_reaches_neither_the_manager_nor_the_membership() {
         for route in ROUTES.iter().filter(|route| route.sockets.contains(&NodeStream)) {
             assert!(
-                !matches!(route.handler, Manager | UpdateService | CreateNetwork | Merge(_) | Init | Join | Restore | Leave),
+                !matches!(
+                    route.handler,
+                    Manager | UpdateService | CreateNetwork | Merge(_) | Init | Join | Restore | RestoreFromTarget | Leave
+                ),
                 "{route:?}"
             );
         }

@@ -1,4 +1,4 @@
-//! `restore`: starts a swarm from a backup file.
+//! `restore`: starts a swarm from a backup file, or from the target of its backups.
 
 use super::flags::NodeFlags;
 use super::unlock::print_unlock_instructions;
@@ -9,12 +9,21 @@ use crate::command_line::Invocation;
 use crate::error::CliResult;
 use crate::output::{print, warn};
 use swarm_client::paths;
-use swarm_types::{NodeId, Swarm, access::User};
+use swarm_types::{Node, NodeId, Swarm, access::User, backup::ClusterRestore};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     decryption: DecryptionFlags,
+    /// Open the backups at the URL with the key in this file
+    #[arg(long, value_name = "file", conflicts_with_all = ["passphrase_file", "identity"])]
+    key_file: Option<String>,
+    /// Start a separate copy that contacts no original node and changes no backup
+    #[arg(long)]
+    rehearsal: bool,
+    /// Start this stack in the rehearsal
+    #[arg(long, value_name = "list")]
+    stack: Vec<String>,
     #[command(flatten)]
     node: NodeFlags,
     #[arg(hide = true)]
@@ -30,16 +39,54 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         ("DataPathAddr", args.node.data_path_addr.as_deref().unwrap_or_default()),
         ("Availability", args.node.availability()?.as_str()),
     ];
-    // The request starts after the whole file is verified, so a damaged file changes nothing on the host.
-    let stream = backup::load_file(path, &args.decryption).map_err(|error| error.context(path))?;
-    let node: NodeId = cli.api.post_bytes(paths::RESTORE, &query, stream).await.map_err(suggest_advertise_addr)?;
+    let request = target_request(args, path)?;
+    let node = match &request {
+        Some(request) => cli.api.post_with_query(paths::RESTORE_FROM_TARGET, &query, request).await,
+        None => {
+            // The request starts after the whole file is verified, so a damaged file changes nothing on the host.
+            let stream = backup::load_file(path, &args.decryption).map_err(|error| error.context(path))?;
+            cli.api.post_bytes(paths::RESTORE, &query, stream).await
+        }
+    };
+    let node: NodeId = node.map_err(suggest_advertise_addr)?;
     print(&format!("Swarm restored: current node ({node}) is now a manager.\n\n"))?;
     print_first_manager_instructions(cli, &node).await?;
     let swarm: Swarm = cli.api.get("/swarm").await?;
     if swarm.spec.encryption_config.auto_lock_managers {
         print_unlock_instructions(cli).await?;
     }
+    if args.rehearsal {
+        let stacks = if args.stack.is_empty() { "no stack, because --stack names none".to_owned() } else { args.stack.join(", ") };
+        return print(&format!("This swarm is a rehearsal, and starts {stacks}. `swarm doctor` shows what waits or is left out.\n"));
+    }
+    if request.is_some() {
+        print_recovery_instructions(cli, node).await?;
+    }
     warn_of_lost_revocations(cli).await
+}
+
+/// Returns `None` for a file.
+fn target_request(args: &RestoreArgs, source: &str) -> CliResult<Option<ClusterRestore>> {
+    if !args.stack.is_empty() && !args.rehearsal {
+        return Err("--stack needs --rehearsal; a restore starts all stacks".into());
+    }
+    if !backup::is_target_url(source) {
+        let needs_url = args.rehearsal || args.key_file.is_some();
+        return if needs_url { Err("--key-file and --rehearsal need an s3:// or file:// URL".into()) } else { Ok(None) };
+    }
+    let key = backup::read_key(args.key_file.as_deref().ok_or("a restore from a URL needs --key-file")?)?;
+    let rehearsal = args.rehearsal.then(|| args.stack.iter().cloned().collect());
+    Ok(Some(ClusterRestore { target: backup::resolve_target(source)?, key, rehearsal }))
+}
+
+/// Names the nodes by their ids, because a new host may have the name of a former one.
+async fn print_recovery_instructions(cli: &Cli, own: NodeId) -> CliResult {
+    let nodes: Vec<Node> = cli.api.get("/nodes").await?;
+    let former = Vec::from_iter(nodes.iter().filter(|node| node.id != own).map(|node| node.id.as_str())).join(" ");
+    print(&format!(
+        "The former nodes have two minutes to return with their data. The other volumes then come from the backup, and their tasks start.\n\
+         If all former nodes are lost, join the new hosts and skip the wait:\n\n    swarm node rm --force {former}\n\n"
+    ))
 }
 
 /// A restored or forced state may lack the latest writes. Docker Swarm has no users, and gets no warning.

@@ -211,6 +211,15 @@ fn restore_sends_the_stream_and_prints_the_instructions_of_init() {
 }
 
 #[test]
+fn a_mistyped_rehearsal_restores_nothing() {
+    let fixture = Fixture { daemon: cluster::daemon(), dir: tempfile::tempdir().unwrap() };
+    fixture.assert_error("restore --rehearsal file", "need an s3:// or file:// URL");
+    fixture.assert_error("restore --key-file key --stack shop s3://bucket", "--stack needs --rehearsal");
+    fixture.assert_error("restore --rehearsal s3://bucket", "needs --key-file");
+    assert!(fixture.daemon.writes().is_empty());
+}
+
+#[test]
 #[ignore = "needs age and zstd"]
 fn restore_prints_the_unlock_key_if_autolock_is_on() {
     let mut swarm = cluster::swarm();

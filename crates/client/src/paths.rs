@@ -212,6 +212,8 @@ pub fn reset_stack(id: &str) -> String {
 }
 /// `POST`: Start the cluster of a backup, with this host as its only manager.
 pub const RESTORE: &str = "/swarm/restore";
+/// `POST`: Start the cluster of the newest backup in a target, with its volumes and images.
+pub const RESTORE_FROM_TARGET: &str = "/swarm/restore/target";
 /// `POST`: Resume the schedule of a job.
 pub fn resume_job(id: &str) -> String {
     format!("/swarm/services/{}/resume", percent_encode(id))

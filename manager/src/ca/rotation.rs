@@ -158,31 +158,36 @@ pub(crate) fn plan_completion(state: &State, now: Timestamp) -> Result<Option<Cl
         return Ok(None);
     }
     let roots = RootBundle::from_pem(&rotation.root)?;
-    let token = || JoinToken::new(roots.digest(), rand::random()).to_string();
-    let info = roots.tls_info();
     let mut done = (**cluster).clone();
     // A CA without a root certificate signs for the old root. Record that, so that it receives no requests for the new one.
     for ca in done.api.spec.ca_config.external_cas.iter_mut().filter(|ca| ca.ca_cert.trim().is_empty()) {
         ca.ca_cert.clone_from(&cluster.api.tls_info.trust_root);
     }
-    done.api.tls_info = TlsInfo {
-        trust_root: info.trust_root,
-        cert_issuer_subject: info.cert_issuer_subject,
-        cert_issuer_public_key: info.cert_issuer_public_key,
-    };
-    done.api.join_tokens = Some(JoinTokens { worker: token(), manager: token() });
-    done.api.root_rotation_in_progress = false;
+    install_root(&mut done, &roots, rotation.key.clone());
     done.api.updated_at = now;
     done.spec_version = Version::default();
-    done.ca_key.clone_from(&rotation.key);
     done.former_roots.retain(|former| now < former.until);
     // The certificate of a node that goes offline now expires by this time.
     let until = cluster.certificates_until.max(now.after(super::validity(state)));
     done.former_roots.push(FormerRoot { cross_signed: rotation.cross_signed.clone(), until });
     let surplus = done.former_roots.len().saturating_sub(FORMER_ROOTS_MAX);
     done.former_roots.drain(..surplus);
-    done.root_rotation = None;
     Ok(Some(done))
+}
+
+/// Ends a rotation, and replaces the join tokens, which name the root.
+pub(crate) fn install_root(cluster: &mut Cluster, roots: &RootBundle, key: String) {
+    let token = || JoinToken::new(roots.digest(), rand::random()).to_string();
+    let info = roots.tls_info();
+    cluster.api.tls_info = TlsInfo {
+        trust_root: info.trust_root,
+        cert_issuer_subject: info.cert_issuer_subject,
+        cert_issuer_public_key: info.cert_issuer_public_key,
+    };
+    cluster.api.join_tokens = Some(JoinTokens { worker: token(), manager: token() });
+    cluster.api.root_rotation_in_progress = false;
+    cluster.root_rotation = None;
+    cluster.ca_key = key;
 }
 
 #[cfg(test)]

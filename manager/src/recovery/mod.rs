@@ -6,4 +6,5 @@ pub mod force_new;
 pub mod known_managers;
 pub mod member;
 pub mod rebuild;
+mod rehearsal;
 pub(crate) mod restore;

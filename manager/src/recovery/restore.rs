@@ -10,17 +10,17 @@ use crate::{
     blocking, ca, epochs,
     peer::{DIAL_TIMEOUT, Peers},
     raft::{Member, RaftNode, StateSnapshot},
-    recovery::force_new,
+    recovery::{force_new, rehearsal},
     store::Leadership,
 };
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use axum::body::Body;
 use futures_util::future::join_all;
 use http::Request;
 use openraft::{CommittedLeaderId, LogId, Membership, Snapshot, SnapshotMeta, StoredMembership, Vote};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{BufRead, BufReader, Read as _},
+    io::{BufRead, BufReader},
     os::unix::net::UnixStream,
     path::Path,
     sync::Arc,
@@ -31,8 +31,8 @@ use swarm_protocol::paths;
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{
-    Actor, Role, Timestamp,
-    backup::{BackupHeader, TRAILER},
+    Actor, NodeId, Role, Timestamp,
+    backup::{BackupHeader, ClusterRestore, TRAILER},
 };
 
 /// A busy manager or a lost packet can make one probe time out. A refused probe is not repeated.
@@ -41,19 +41,13 @@ const PROBES_MAX: u32 = 3;
 /// Reads the backup from `socket`, and returns its state with `node` as the only manager. Saves a certificate for that node.
 pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) -> Result<State> {
     let stream = UnixStream::connect(socket).context("could not receive the backup from the agent")?;
-    let mut state = blocking::run(move || read_backup(BufReader::with_capacity(64 << 10, stream))).await??;
-    let cluster = state.cluster().context("the backup contains no cluster")?;
-    let roots = RootBundle::from_pem(&cluster.api.tls_info.trust_root)?;
-    let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(&roots))));
-    require_managers_gone(&state, &peers).await?;
-
-    let restored = Cluster { restored_at: Some(crate::now()), ..(**cluster).clone() };
-    apply(&mut state, vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
-    let suspension = swarm_access::plan_suspension(&state);
-    apply(&mut state, suspension)?;
-    // The state does not contain `node` yet, so this demotes every manager.
-    let demotions = force_new::plan_new_cluster(&state, node.id(), 0, "", epochs::unix_time());
-    apply(&mut state, demotions)?;
+    let (mut state, request) = blocking::run(move || read_backup(BufReader::with_capacity(64 << 10, stream))).await??;
+    let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(&trusted_roots(&state)?))));
+    if request.as_ref().is_none_or(|request| request.rehearsal.is_none()) {
+        require_managers_gone(&state, &peers).await?;
+    }
+    start_epoch(&mut state, node.id(), request, crate::now())?;
+    let roots = trusted_roots(&state)?;
 
     let key = NodeKey::generate().context("could not create this node's key")?;
     let signed = ca::issue_with_root_key_first(&peers, &state, &key.csr_pem()?, node.id(), Role::Manager).await;
@@ -61,20 +55,42 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
     node.key_digest = Some(key.digest());
     let credentials = Credentials::new(&chain, key)?;
     node.certificate_until = Timestamp::from_system(credentials.identity().not_after);
-    apply(&mut state, vec![Change::create(Object::Node(Arc::new(node)))])?;
+    apply(&mut state, |_| vec![Change::create(Object::Node(Arc::new(node)))])?;
     certs.save_roots(&roots).context("could not write the root certificate")?;
     certs.save(&credentials).context("could not write this node's certificate")?;
     Ok(state)
 }
 
-fn read_backup(mut input: impl BufRead) -> Result<State> {
+fn trusted_roots(state: &State) -> Result<RootBundle> {
+    Ok(RootBundle::from_pem(&state.cluster().context("the backup contains no cluster")?.api.tls_info.trust_root)?)
+}
+
+/// The agent appends the request to a backup from a target. An older manager rejects that, so it never mistakes a rehearsal for a restore.
+fn read_backup(mut input: impl BufRead) -> Result<(State, Option<ClusterRestore>)> {
+    const DAMAGED: &str = "the backup is damaged or incomplete";
     let header = BackupHeader::read(&mut input)?;
-    let state = State::read_from(&mut input).context("the backup is damaged or incomplete")?;
+    let state = State::read_from(&mut input).context(DAMAGED)?;
     let mut rest = Vec::new();
-    input.take(TRAILER.len() as u64 + 1).read_to_end(&mut rest)?;
-    ensure!(rest == TRAILER, "the backup is damaged or incomplete");
+    input.read_to_end(&mut rest)?;
+    let request = match rest.strip_prefix(TRAILER).context(DAMAGED)? {
+        [] => None,
+        // The error of the decoder may quote a secret.
+        request => Some(serde_json::from_slice(request).ok().context(DAMAGED)?),
+    };
     tracing::info!(cluster = %header.cluster_id, created_at = %header.created_at, index = header.index, "restoring a backup");
-    Ok(state)
+    Ok((state, request))
+}
+
+/// Prepares the state for the node `own`, which it does not contain yet. With a `request`, the volumes come back too.
+pub(super) fn start_epoch(state: &mut State, own: NodeId, request: Option<ClusterRestore>, now: Timestamp) -> Result<()> {
+    let restored = Cluster { restored_at: Some(now), ..Cluster::clone(state.cluster().context("the backup contains no cluster")?) };
+    apply(state, |_| vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
+    apply(state, swarm_access::plan_suspension)?;
+    apply(state, |state| force_new::plan_new_cluster(state, own, 0, "", epochs::unix_time()))?;
+    let Some(ClusterRestore { target, rehearsal, .. }) = request else { return Ok(()) };
+    apply(state, |state| swarm_planner::backups::plan_after_restore(state, target, now))?;
+    apply(state, |state| swarm_planner::plan_data_recovery(state, now))?;
+    rehearsal.map_or(Ok(()), |stacks| rehearsal::isolate(state, stacks, now))
 }
 
 /// A running manager has a newer state than the backup, and two clusters with one identity would compete for the workers.
@@ -101,14 +117,17 @@ async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
         }
         bail!(
             "a manager of this swarm still runs at {addr}; if it has no quorum, run `swarm init --force-new-cluster` there; \
-             to go back to the backup, run `swarm leave --force` on every manager first"
+             to go back to the backup, run `swarm leave --force` on every manager first; \
+             to test the backup, run `swarm restore URL --rehearsal`"
         );
     }
     Ok(())
 }
 
-fn apply(state: &mut State, changes: Vec<Change>) -> Result<()> {
-    let applied = state.apply(state.applied() + 1, vec![Batch { by: Actor::Operator, guards: vec![], changes }]);
+/// Acts as the planner, the only actor that may orphan tasks.
+pub(super) fn apply(state: &mut State, plan: impl FnOnce(&State) -> Vec<Change>) -> Result<()> {
+    let changes = plan(state);
+    let applied = state.apply(state.applied() + 1, vec![Batch { by: Actor::Planner, guards: vec![], changes }]);
     applied.results.into_iter().try_for_each(|result| result.map(drop)).context("the state in the backup is inconsistent")
 }
 

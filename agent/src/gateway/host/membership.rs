@@ -7,12 +7,22 @@ use crate::gateway::http::{
     status::{self, ApiError},
     target::query_pairs,
 };
-use crate::membership::ManagerView;
+use crate::{
+    blocking::run_blocking,
+    membership::{InitError, ManagerView},
+};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use swarm_engine_api::Query;
 use swarm_protocol::{CLUSTER_PORT, UnlockRequest};
-use swarm_types::{InitRequest, backup::BackupHeader};
+use swarm_types::{
+    InitRequest,
+    backup::{BackupHeader, ClusterRestore},
+};
+use swarm_volumes::{
+    VolumeError,
+    backup::{Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Repository, STATE_REPOSITORY, Transfer, program_path},
+};
 
 /// Managers hold the whole state in memory, so a real backup is far smaller. The agent rejects a larger one.
 const BACKUP_BYTES_MAX: usize = (16_usize << 20).saturating_mul(1024);
@@ -31,6 +41,28 @@ impl HostApi {
     /// Buffers the backup stream, so that a broken upload changes nothing on the host. The query holds the node's fields of an init request.
     pub(crate) async fn restore(&self, request: Request<Incoming>, query: &str) -> Result<Response<Body>, ApiError> {
         let backup = body::read_up_to(request.into_body(), BACKUP_BYTES_MAX).await?;
+        self.restore_stream(backup, query).await
+    }
+
+    /// Reads the newest state from a target. Nothing on the host changes before all of it has arrived.
+    pub(crate) async fn restore_from_target(&self, request: Request<Incoming>, query: &str) -> Result<Response<Body>, ApiError> {
+        let request = body::read(request.into_body()).await?;
+        let ClusterRestore { target, key, .. } =
+            serde_json::from_slice(&request).map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+        if self.membership.view().node_id.is_some() {
+            return Err(InitError::AlreadyInSwarm.into());
+        }
+        let repository = Repository { target, key, path: STATE_REPOSITORY.to_owned(), is_read_only: true };
+        let mut backup = download_state(repository).await.map_err(|error| match error {
+            VolumeError::Refused(text) => ApiError::new(StatusCode::BAD_REQUEST, text),
+            VolumeError::Interrupted(text) => ApiError::new(StatusCode::BAD_GATEWAY, text),
+        })?;
+        // The manager reads the request after the stream. The init file would put the key on the disk.
+        backup.extend_from_slice(&request);
+        self.restore_stream(backup, query).await
+    }
+
+    async fn restore_stream(&self, backup: Vec<u8>, query: &str) -> Result<Response<Body>, ApiError> {
         BackupHeader::read(&mut &backup[..]).map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         let mut fields = serde_json::json!({"ListenAddr": format!("0.0.0.0:{CLUSTER_PORT}")});
         for (name, value) in query_pairs(query).into_iter().filter(|(_, value)| !value.is_empty()) {
@@ -73,6 +105,14 @@ impl HostApi {
             ManagerView::NotReady | ManagerView::None => Err(status::no_manager(&view)),
         }
     }
+}
+
+async fn download_state(repository: Repository) -> Result<Vec<u8>, VolumeError> {
+    let operation = Operation::Local(Access::Read { snapshot: LATEST_SNAPSHOT.to_owned() }, Transfer::RestoreStream);
+    let process = BackupProcess::start(&program_path()?, &Job::Manager(Box::new(repository), Box::new(operation)), None)?;
+    let _guard = process.cancel_guard()?;
+    let mut stream = Vec::new();
+    run_blocking(move || process.wait(&mut stream, &mut |_| {}).map(|_| stream)).await
 }
 
 fn is_adoption(request: &Request<Incoming>) -> bool {

@@ -2,7 +2,7 @@
 
 use crate::routes::dns::zones::validating_zone;
 use std::net::IpAddr;
-use swarm_state::State;
+use swarm_state::{ExternalEffect, State};
 use swarm_types::AcmeSpec;
 
 pub(in crate::routes) const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
@@ -16,7 +16,8 @@ pub(in crate::routes) fn directory_url(acme: &AcmeSpec) -> &str {
 
 /// A wildcard needs the challenge DNS-01.
 pub(in crate::routes) fn uses_acme(state: &State, acme: &AcmeSpec, name: &str) -> bool {
-    !acme.email.is_empty() && (!name.starts_with('*') || validating_zone(state, name).is_some()) && !is_internal(acme, name)
+    let is_on = !acme.email.is_empty() && state.check_rehearsal(ExternalEffect::CertificateOrder).is_ok();
+    is_on && (!name.starts_with('*') || validating_zone(state, name).is_some()) && !is_internal(acme, name)
 }
 
 pub(in crate::routes) fn is_internal(acme: &AcmeSpec, name: &str) -> bool {

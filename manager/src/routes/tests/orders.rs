@@ -13,6 +13,18 @@ fn failed_validations_back_off_and_try_both_challenges() {
 }
 
 #[test]
+fn a_rehearsal_serves_the_old_certificate_and_orders_none() {
+    let mut world = World::with_routes(SHOP);
+    world.run(MINUTE, &ISSUED);
+    let cluster = Cluster { rehearsal: Some(Default::default()), ..Cluster::clone(world.state.cluster().unwrap()) };
+    world.commit(vec![Change::update(Object::Cluster(cluster.into()))]);
+    world.deploy("blog", "blog.example.com");
+    world.run(70 * DAY, &ISSUED);
+    assert_eq!(world.attempts.len(), 1);
+    assert!(world.describe(SHOP).starts_with("acme"));
+}
+
+#[test]
 fn neither_deployments_nor_lost_leaders_exceed_five_failures_an_hour() {
     for outcome in [wrong_dns(), Outcome::LeaderLost] {
         let mut world = World::with_routes(SHOP);

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fs, path::Path, sync::LazyLock};
 use swarm_types::{access::Right, backup::BackupHeader, deploy::BuildRequest};
 
 const JSON: &str = "application/json";
-const SERVED_BY_AGENT: [&str; 4] = ["doctor", "build_image", "restore", "reconnect"];
+const SERVED_BY_AGENT: [&str; 5] = ["doctor", "build_image", "restore", "restore_from_target", "reconnect"];
 /// The paths of `ENDPOINTS` that the Docker Engine API has too.
 const DOCKER_PATHS: &str = "/swarm /swarm/unlockkey /swarm/update /events /nodes /nodes/{id} /nodes/{id}/update \
     /services /services/create /services/{id} /services/{id}/logs /services/{id}/update /tasks /tasks/{id} /tasks/{id}/logs \

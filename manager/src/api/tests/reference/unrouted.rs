@@ -1,7 +1,7 @@
 //! Declares the endpoints without a row in the manager's tables: those of the agent, and the login, which precedes authentication.
 
 use crate::api::endpoints::declare_endpoints;
-use swarm_types::access::Right;
+use swarm_types::{access::Right, backup::ClusterRestore};
 
 declare_endpoints! {
     UNROUTED: Unrouted;
@@ -23,6 +23,18 @@ declare_endpoints! {
     /// - 500: The manager did not start with this backup, or the agent could not save its state.
     /// - 503: This host or its dockerd is already in a swarm, or the operation was interrupted.
     row("POST", "/swarm/restore", Right::Cluster) => restore(Binary) -> 200 NodeId;
+    /// Start the cluster of the newest backup in a target, with its volumes and images. The host must not be in a swarm. The response comes
+    /// when the manager is ready. The volumes return afterwards, as moves.
+    /// - `ListenAddr`: The address or interface to listen on, with an optional port. The default is `0.0.0.0:2377`.
+    /// - `AdvertiseAddr`: The address, interface or host name that other nodes connect to, with an optional port. The default is detected.
+    /// - `DataPathAddr`: The address or interface for VXLAN. The default is the advertised address.
+    /// - `Availability`: The availability of this node. The default is `active`.
+    /// - 200: The id of this node.
+    /// - 400: The request is invalid, the key is wrong, or the target has no intact backup.
+    /// - 500: The manager did not start with this backup, or the agent could not save its state.
+    /// - 502: The target did not respond.
+    /// - 503: This host or its dockerd is already in a swarm, or the operation was interrupted.
+    row("POST", "/swarm/restore/target", Right::Cluster) => restore_from_target(ClusterRestore) -> 200 NodeId;
     /// Change the addresses of this node, or the manager that it contacts. Serves `swarm reconnect`. The node keeps its id and its tasks.
     /// An error changes nothing. It reads `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and the first of `RemoteAddrs`. An empty one keeps
     /// its value.
