@@ -1,6 +1,7 @@
 //! Runs one world: bootstraps a cluster, injects faults, heals them and waits for convergence.
 
 mod autoscale;
+mod backups;
 mod convergence;
 mod deployer;
 mod deployments;

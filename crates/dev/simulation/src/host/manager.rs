@@ -110,6 +110,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         dispatcher: dispatcher.clone(),
         usage_link: Arc::clone(&leader_client) as Arc<_>,
         copier: Arc::clone(&setup.volumes) as Arc<_>,
+        backup_runner: Arc::clone(&setup.volumes) as Arc<_>,
         hint_sender: HintSender {
             addresses_rx: watch::Sender::default().subscribe(),
             certified_epoch: Arc::new(|| 0),

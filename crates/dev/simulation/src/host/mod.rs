@@ -1,6 +1,7 @@
 //! The programs and the devices of a simulated host.
 
 pub(super) mod agent;
+mod bucket;
 pub(super) mod disk;
 pub(super) mod engine;
 pub(super) mod kernel;

@@ -2,7 +2,7 @@
 //!
 //! The content of a copy is the number of its last write. A writer that finds another number than the newest has missed a write.
 
-use super::engine::Engine;
+use super::{bucket::Bucket, engine::Engine};
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,11 +30,12 @@ struct VolumeHistory {
 pub(crate) struct SimulatedVolumes {
     engines: BTreeMap<NodeId, Engine>,
     history: Mutex<VolumeHistory>,
+    pub(crate) bucket: Bucket,
 }
 
 impl SimulatedVolumes {
     pub(crate) fn new(engines: BTreeMap<NodeId, Engine>) -> Self {
-        Self { engines, history: Mutex::default() }
+        Self { engines, ..Self::default() }
     }
 
     /// Returns the running containers that write the volume.
@@ -89,7 +90,7 @@ impl SimulatedVolumes {
     }
 
     /// The intruder's node has no engine.
-    fn read(&self, name: &str, node: NodeId) -> Option<u64> {
+    pub(super) fn read(&self, name: &str, node: NodeId) -> Option<u64> {
         self.engines.get(&node)?.executor().volume_writes(name)
     }
 
@@ -102,7 +103,7 @@ impl SimulatedVolumes {
     }
 }
 
-async fn transfer() -> Result<(), CopyError> {
+pub(super) async fn transfer() -> Result<(), CopyError> {
     tokio::time::sleep(Duration::from_millis(rand::random_range(1..500))).await;
     if rand::random_ratio(1, 5) { Err(CopyError::Interrupted("the stream broke".to_owned())) } else { Ok(()) }
 }

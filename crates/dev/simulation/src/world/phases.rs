@@ -1,7 +1,8 @@
 //! Chooses the phases of a world by its seed, and runs them.
 
 use super::{
-    CLIENTS, World, autoscale, deployments, devices, distance, partitions, rebalance, schedules, sidecars, trouble, volumes, whole_stack,
+    CLIENTS, World, autoscale, backups, deployments, devices, distance, partitions, rebalance, schedules, sidecars, trouble, volumes,
+    whole_stack,
 };
 use crate::{
     bug::Bug,
@@ -85,7 +86,8 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
     world.bootstrap()?;
     if whole_stack::SEEDS.contains(&seed) {
         trouble::start_admin(world);
-        whole_stack::check_all_features(world)?;
+        whole_stack::check_all_features(world, backups::enable)?;
+        backups::check_recovery(world, crate::data::STICKY_VOLUME)?;
         trouble::check_incident(world)?;
         return check_histories(world);
     }

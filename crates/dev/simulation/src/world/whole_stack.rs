@@ -37,7 +37,7 @@ const REPLICAS_QUOTA: u64 = 14;
 const FAULT_PHASES: usize = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn check_all_features(world: &mut World) -> Result<(), String> {
+pub(super) fn check_all_features(world: &mut World, before_faults: fn(&mut World) -> Result<(), String>) -> Result<(), String> {
     let connector = client::connector(&world.net, "deployer");
     let has_ended = Arc::clone(&world.operator.heal);
     let (start_tx, start_rx) = tokio::sync::oneshot::channel::<()>();
@@ -54,6 +54,7 @@ pub(super) fn check_all_features(world: &mut World) -> Result<(), String> {
         }
     });
     world.until(HEAL_TIMEOUT, "the stack has written no data", has_data)?;
+    before_faults(world)?;
     start_tx.send(()).expect("the deployer waits");
     world.clients.spawn(super::deployer::run_clients(client::connector(&world.net, "wiki"), Arc::clone(&world.operator.heal)));
     for _ in 0..FAULT_PHASES {
@@ -74,6 +75,7 @@ pub(super) fn check_all_features(world: &mut World) -> Result<(), String> {
 pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
     let Some(job) = world.newest.service_named(JOB).map(|job| job.id) else { return Ok(()) };
     check_data(&DataWorld { newest: &world.newest, volumes: &world.volumes }, &mut world.placements)?;
+    world.volumes.bucket.check(&world.newest)?;
     // A volume is rarely without a container, so only frequent prunes find a gap.
     let index = world.rng.below(NODES);
     let host = &world.hosts[index];

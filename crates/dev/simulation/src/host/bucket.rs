@@ -1,0 +1,83 @@
+//! The target of the backups, which all managers share. A call may fail before or after its effect.
+
+use super::volumes::{SimulatedVolumes, transfer};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard},
+};
+use swarm_manager::volumes::{BackupFuture, BackupOrder, BackupRunner, CopyError, RepositoryOrder};
+use swarm_state::{BackupSubject, BackupTables, SavedImage, State};
+use swarm_types::Timestamp;
+use swarm_volumes::backup::{Operation, Report, Snapshot};
+
+#[derive(Default)]
+pub(crate) struct Bucket(Mutex<BucketContents>);
+
+#[derive(Default)]
+pub(crate) struct BucketContents {
+    /// The repository and the snapshot, by id. `files` is the number of the last write to the volume.
+    pub(crate) snapshots: BTreeMap<String, (String, Snapshot)>,
+    /// The time and the records of the state that a restore would take.
+    latest_state: (Timestamp, BackupTables),
+}
+
+impl Bucket {
+    pub(crate) fn contents(&self) -> MutexGuard<'_, BucketContents> {
+        self.0.lock().expect("the lock is not poisoned")
+    }
+
+    /// Fails if a restore from the cluster, or from the bucket alone, would miss a snapshot.
+    pub(crate) fn check(&self, state: &State) -> Result<(), String> {
+        let contents = self.contents();
+        let saved = contents.latest_state.1.sources().filter(|source| source.subject != BackupSubject::State);
+        let mut named = state.backups().sources().chain(saved).flat_map(|source| &source.snapshots);
+        let missing = named.find(|snapshot| !contents.snapshots.contains_key(&snapshot.id));
+        missing.map_or(Ok(()), |snapshot| Err(format!("the bucket lacks {snapshot:?}")))
+    }
+
+    async fn add(&self, order: &RepositoryOrder, time: Timestamp, files: u64) -> Result<Snapshot, CopyError> {
+        transfer().await?;
+        let snapshot = Snapshot { id: format!("{:064x}", rand::random::<u128>()), time, files, ..Snapshot::default() };
+        self.contents().snapshots.insert(snapshot.id.clone(), (order.repository.path.clone(), snapshot.clone()));
+        Ok(snapshot)
+    }
+}
+
+impl BackupRunner for SimulatedVolumes {
+    fn save_data<'a>(&'a self, order: &'a BackupOrder) -> BackupFuture<'a, Vec<Snapshot>> {
+        Box::pin(async move {
+            let mut snapshots = Vec::new();
+            for data in &order.data {
+                let writes = self.read(&data.name, order.node).ok_or_else(|| CopyError::Refused("no such volume".to_owned()))?;
+                snapshots.push(self.bucket.add(&data.destination, order.time, writes).await?);
+            }
+            transfer().await.map(|()| snapshots)
+        })
+    }
+
+    fn save_images<'a>(&'a self, order: &'a RepositoryOrder, time: Timestamp) -> BackupFuture<'a, (Snapshot, Vec<SavedImage>)> {
+        Box::pin(async move { Ok((self.bucket.add(order, time, 0).await?, Vec::new())) })
+    }
+
+    fn save_state<'a>(&'a self, order: &'a RepositoryOrder, state: State, time: Timestamp) -> BackupFuture<'a, Snapshot> {
+        Box::pin(async move {
+            let snapshot = self.bucket.add(order, time, 0).await?;
+            if self.bucket.contents().latest_state.0 <= time {
+                self.bucket.contents().latest_state = (time, state.backups().clone());
+            }
+            transfer().await.map(|()| snapshot)
+        })
+    }
+
+    fn maintain<'a>(&'a self, order: &'a RepositoryOrder, operation: Operation) -> BackupFuture<'a, Report> {
+        Box::pin(async move {
+            transfer().await?;
+            let mut contents = self.bucket.contents();
+            if let Operation::Forget(ids) = operation {
+                contents.snapshots.retain(|id, _| !ids.contains(id));
+            }
+            let own = contents.snapshots.values().filter(|(repository, _)| *repository == order.repository.path);
+            Ok(Report { snapshots: own.map(|(_, snapshot)| snapshot.clone()).collect() })
+        })
+    }
+}
