@@ -1,1 +1,69 @@
-fn main() {}
+//! Saves and restores data in restic repositories. An agent or a manager starts this program for one operation.
+//!
+//! `node` turns files into packs with `rustic_core`. `server` runs on the leader, and alone reaches the target.
+//!
+//! Invariants:
+//! - A node adds only verified blobs that the repository lacks. The server writes each index and each snapshot (`server/append.rs`).
+//! - A pack is written before its index, and an index before its snapshot. So the process may end at any point, and takes no lock.
+//! - A pack is deleted a day after backups stopped using it, and only if no snapshot needs it then (`server/prune.rs`).
+//! - Each blob that is read is compared with its ID (`repository/pack.rs`).
+
+mod error;
+mod repository;
+mod store;
+
+mod messages;
+mod node;
+mod server;
+
+mod control;
+mod job;
+
+#[cfg(test)]
+mod tests;
+
+use std::{io, os::fd::AsFd as _, process::ExitCode};
+
+/// The process gets a tenth of a task's share on a busy processor, so it still ends.
+const NICENESS: libc::c_int = 10;
+/// The lowest level of the class "best effort". The class "idle" can starve.
+const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
+const IOPRIO_WHO_PROCESS: libc::c_int = 1;
+
+fn main() -> ExitCode {
+    let about = "Saves and restores backups. The agent and the manager start it; use `swarm backup`.";
+    clap::Command::new("swarm-backup").version(env!("CARGO_PKG_VERSION")).about(about).get_matches();
+    // `rustic_core` writes times in the local zone, so a listing would differ between two hosts.
+    // SAFETY: no other thread exists yet.
+    unsafe { std::env::set_var("TZ", "UTC0") };
+    // The other threads would wait forever for one that has panicked.
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("swarm-backup: {panic}");
+        std::process::exit(101);
+    }));
+    if let Err(error) = lower_priority() {
+        eprintln!("swarm-backup: could not lower the priority: {error}");
+    }
+    match serve_daemon() {
+        Ok(()) => return ExitCode::SUCCESS,
+        // The daemon has cancelled the job.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
+        Err(error) => eprintln!("swarm-backup: the socket to the agent or the manager failed: {error}"),
+    }
+    ExitCode::FAILURE
+}
+
+fn serve_daemon() -> io::Result<()> {
+    control::run(io::stdin().as_fd().try_clone_to_owned()?.into(), io::stdout().as_fd().try_clone_to_owned()?.into())
+}
+
+/// Later threads inherit the priorities. The kernel also ends this process first when memory runs out.
+fn lower_priority() -> io::Result<()> {
+    // SAFETY: these calls take only integers.
+    let is_lowered = unsafe {
+        libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS.max(libc::getpriority(libc::PRIO_PROCESS, 0))) == 0
+            && libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IO_PRIORITY) == 0
+    };
+    let outcome = if is_lowered { Ok(()) } else { Err(io::Error::last_os_error()) };
+    outcome.and(std::fs::write("/proc/self/oom_score_adj", "1000"))
+}

@@ -1,0 +1,118 @@
+//! Presents the server to `rustic_core` as a repository that has only an index and accepts only packs.
+
+use super::connection::ServerConnection;
+use crate::{
+    error::{Result, refused},
+    messages::{Request, Response},
+    repository::{Cipher, visit_packed_nodes},
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustic_core::{BytesList, DataId, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend, repofile::Node};
+use std::{
+    collections::{HashSet, VecDeque},
+    sync::Arc,
+};
+use swarm_volumes::VolumeError;
+
+/// What the listings of a snapshot need.
+#[derive(Default)]
+pub(super) struct BlobCatalog {
+    pub(super) stored_trees: HashSet<Id>,
+    pub(super) chunk_lists: ChunkLists,
+}
+
+/// The chunks of each file, in the order of the files. A file that `rustic_core` has skipped is an error.
+#[derive(Default)]
+pub(super) struct ChunkLists {
+    ids: VecDeque<DataId>,
+    lengths: VecDeque<u32>,
+}
+
+impl ChunkLists {
+    fn add_node(&mut self, node: Node) -> Result {
+        let Some(ids) = node.content else { return Ok(()) };
+        if node.name.parse() != Ok(self.lengths.len()) {
+            return Err(skipped_file());
+        }
+        self.lengths.push_back(ids.len() as u32);
+        self.ids.extend(ids);
+        Ok(())
+    }
+
+    pub(super) fn take_next(&mut self) -> Result<Vec<DataId>> {
+        let length = self.lengths.pop_front().ok_or_else(skipped_file)?;
+        Ok(self.ids.drain(..length as usize).collect())
+    }
+}
+
+fn skipped_file() -> VolumeError {
+    refused("could not pack all files")
+}
+
+pub(super) struct ServerBackend {
+    pub(super) server: Arc<ServerConnection>,
+    pub(super) index_parts: u32,
+    pub(super) cipher: Cipher,
+    pub(super) catalog: Mutex<BlobCatalog>,
+}
+
+impl ServerBackend {
+    fn call(&self, request: &Request) -> Response {
+        self.server.call(request).unwrap_or_else(|error| self.server.abort(error))
+    }
+}
+
+impl ReadBackend for ServerBackend {
+    fn location(&self) -> String {
+        "leader".to_owned()
+    }
+
+    /// The ID of an index file begins with the number of its part.
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        let parts = if kind == FileType::Index { self.index_parts } else { 0 };
+        Ok((0..parts).map(|part| (Id::new(std::array::from_fn(|at| part.to_le_bytes()[at % 4])), 0)).collect())
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        match (kind == FileType::Index).then(|| self.call(&Request::ReadIndex { part: id.as_u32() })) {
+            Some(Response::Index { chunks, trees }) => {
+                self.catalog.lock().stored_trees.extend(trees);
+                Ok(chunks.into_vec().into())
+            }
+            _ => Err(unsupported()),
+        }
+    }
+
+    fn read_partial(&self, _: FileType, _: &Id, _: bool, _: u32, _: u32) -> RusticResult<Bytes> {
+        Err(unsupported())
+    }
+
+    fn warmup_path(&self, _: FileType, _: &Id) -> String {
+        String::new()
+    }
+}
+
+impl WriteBackend for ServerBackend {
+    /// Drops the configuration, the index and the snapshot, because the server writes its own.
+    fn write_bytes(&self, kind: FileType, _: &Id, has_trees: bool, content: BytesList) -> RusticResult<()> {
+        if kind == FileType::Pack {
+            let pack = content.into_vec().concat();
+            if has_trees {
+                let outcome = visit_packed_nodes(&self.cipher, &pack, &mut |node| self.catalog.lock().chunk_lists.add_node(node));
+                outcome.unwrap_or_else(|error| self.server.abort(error));
+            } else {
+                self.call(&Request::AddPack(pack.into()));
+            }
+        }
+        Ok(())
+    }
+
+    fn remove(&self, _: FileType, _: &Id, _: bool) -> RusticResult<()> {
+        Err(unsupported())
+    }
+}
+
+fn unsupported() -> Box<RusticError> {
+    RusticError::new(ErrorKind::Unsupported, "a node only reads the index and adds packs")
+}

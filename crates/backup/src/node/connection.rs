@@ -1,0 +1,52 @@
+//! The node's end of the stream to the server, which all threads of a transfer share.
+
+use crate::{
+    error::Result,
+    messages::{Request, Response, broken_stream},
+};
+use parking_lot::Mutex;
+use std::{io::ErrorKind, os::unix::net::UnixStream, sync::mpsc::SyncSender};
+use swarm_volumes::{
+    VolumeError,
+    backup::{Progress, Snapshot, read_frame, write_frame},
+};
+
+pub(super) struct ServerConnection {
+    pub(super) progress: Mutex<Progress>,
+    /// A call holds it from the request to the response.
+    reader: Mutex<UnixStream>,
+    writer: Mutex<UnixStream>,
+    outcome_tx: SyncSender<Result<Snapshot>>,
+}
+
+impl ServerConnection {
+    pub(super) fn new(socket: UnixStream, outcome_tx: SyncSender<Result<Snapshot>>) -> Result<Self> {
+        Ok(Self { progress: Mutex::default(), reader: Mutex::new(socket.try_clone()?), writer: Mutex::new(socket), outcome_tx })
+    }
+
+    pub(super) fn send(&self, request: &Request) -> std::io::Result<()> {
+        write_frame(&*self.writer.lock(), request)
+    }
+
+    pub(super) fn call(&self, request: &Request) -> Result<Response> {
+        let reader = self.reader.lock();
+        match self.send(request) {
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(broken_stream(error)),
+            // A server that has closed the stream may have sent the reason.
+            _ => read_frame(&*reader).map_err(broken_stream)?,
+        }
+    }
+
+    /// Only the first outcome counts.
+    pub(super) fn finish(&self, outcome: Result<Snapshot>) {
+        _ = self.outcome_tx.try_send(outcome);
+    }
+
+    /// Fails the transfer from a callback of `rustic_core`, which would skip the file and report a success. The process exits soon.
+    pub(super) fn abort(&self, error: VolumeError) -> ! {
+        self.finish(Err(error));
+        loop {
+            std::thread::park();
+        }
+    }
+}

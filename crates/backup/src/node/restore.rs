@@ -1,0 +1,91 @@
+//! Writes the items that the server sends. Chunks of zeros become holes.
+
+use super::connection::ServerConnection;
+use crate::{
+    error::Result,
+    messages::{Request, Response, RestoreItem},
+    repository::{Cipher, damaged_pack},
+};
+use bytes::Bytes;
+use std::{fs::File, io::Write, ops::Range, os::unix::fs::FileExt as _, path::Path};
+use swarm_volumes::{
+    CHUNK_BYTES, VolumeError,
+    backup::{Snapshot, TreeBuilder, require_space},
+};
+
+static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
+
+pub(super) fn restore_tree(server: &ServerConnection, root: &Path) -> Result<Snapshot> {
+    let mut receiver = ItemReceiver::begin(server, None)?;
+    let tree = TreeBuilder::create(root)?;
+    loop {
+        match receiver.next_item()? {
+            RestoreItem::Entry { entry, bytes } => tree.add(&entry, |path| receiver.write_file(path, bytes))?,
+            RestoreItem::HardLink { path, original } => tree.add_hard_link(&path, &original)?,
+            RestoreItem::Chunk { .. } => return Err(VolumeError::unexpected_message()),
+            RestoreItem::End => return Ok(receiver.snapshot),
+        }
+    }
+}
+
+pub(super) fn restore_stream(server: &ServerConnection, range: Range<u64>, output: &mut dyn Write) -> Result<Snapshot> {
+    let mut receiver = ItemReceiver::begin(server, Some(range))?;
+    while let Some(data) = receiver.next_chunk()? {
+        output.write_all(&data)?;
+    }
+    Ok(receiver.snapshot)
+}
+
+struct ItemReceiver<'a> {
+    server: &'a ServerConnection,
+    cipher: Cipher,
+    snapshot: Snapshot,
+    items: std::vec::IntoIter<RestoreItem>,
+}
+
+impl<'a> ItemReceiver<'a> {
+    fn begin(server: &'a ServerConnection, range: Option<Range<u64>>) -> Result<Self> {
+        let Response::Restore { cipher, snapshot } = server.call(&Request::BeginRestore(range))? else {
+            return Err(VolumeError::unexpected_message());
+        };
+        server.progress.lock().total_bytes = snapshot.bytes;
+        Ok(Self { server, cipher, snapshot, items: Vec::new().into_iter() })
+    }
+
+    fn next_item(&mut self) -> Result<RestoreItem> {
+        if self.items.as_slice().is_empty()
+            && let Response::Items(items) = self.server.call(&Request::ReadItems)?
+        {
+            self.items = items.into_iter();
+        }
+        self.items.next().ok_or_else(VolumeError::unexpected_message)
+    }
+
+    /// Returns `None` at the end of the snapshot.
+    fn next_chunk(&mut self) -> Result<Option<Bytes>> {
+        match self.next_item()? {
+            RestoreItem::Chunk { blob, pack, sealed, range } => {
+                let data = blob.unseal_chunk(&self.cipher, &sealed).ok_or_else(|| damaged_pack(pack))?;
+                self.server.progress.lock().done_bytes += range.len() as u64;
+                Ok(Some(Bytes::from(data).slice(range)))
+            }
+            RestoreItem::End => Ok(None),
+            _ => Err(VolumeError::unexpected_message()),
+        }
+    }
+
+    fn write_file(&mut self, path: &Path, bytes: u64) -> Result {
+        let file = File::create_new(path)?;
+        file.set_len(bytes)?;
+        let mut offset = 0;
+        while offset < bytes {
+            let data = self.next_chunk()?.ok_or_else(VolumeError::unexpected_message)?;
+            if data.chunks(CHUNK_BYTES).any(|block| block != ZEROS) {
+                require_space(path)?;
+                file.write_all_at(&data, offset)?;
+            }
+            offset += data.len() as u64;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,102 @@
+//! Derives the key of a repository, and encrypts with it.
+
+use crate::error::{Result, refused};
+use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Key, aead::AeadInPlace as _};
+use aws_lc_rs::{digest, hmac};
+use rustic_core::{
+    Id,
+    repofile::{KeyFile, MasterKey},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_bytes::ByteArray;
+use swarm_types::backup::BackupKey;
+
+/// The fastest regular level of zstd. A database gets about as small as with restic.
+pub(crate) const COMPRESSION_LEVEL: i32 = 1;
+/// The first byte of a compressed index or snapshot.
+const COMPRESSED_MARK: u8 = 2;
+/// The backup key is random, so a higher cost of scrypt would add no protection.
+const SCRYPT_COST: u32 = 1024;
+
+/// The master key of one repository. It reveals neither the backup key nor the key of another repository.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Cipher(ByteArray<64>);
+
+impl Cipher {
+    /// A change of this function makes all existing backups unreadable.
+    pub(crate) fn derive(key: &BackupKey, repository: &str) -> Self {
+        let key = hmac::Key::new(hmac::HMAC_SHA512, key.as_str().as_bytes());
+        Self::from_slice(hmac::sign(&key, format!("swarm backup repository {repository}").as_bytes()).as_ref())
+    }
+
+    fn from_slice(key: &[u8]) -> Self {
+        Self(ByteArray::new(key.try_into().expect("a key has 64 bytes")))
+    }
+
+    pub(crate) fn master_key(&self) -> MasterKey {
+        let mut key = MasterKey::new();
+        key.encrypt = self.0[..32].to_vec();
+        key.mac.k = self.0[32..48].to_vec();
+        key.mac.r = self.0[48..].to_vec();
+        key
+    }
+
+    /// Returns the file from which restic gets this key with the backup key as its password.
+    pub(super) fn key_file(&self, password: &BackupKey) -> Result<Vec<u8>> {
+        let salt = random_bytes::<64>().to_vec();
+        let kdf = "scrypt".to_owned();
+        let mut file = KeyFile { hostname: None, username: None, created: None, kdf, n: SCRYPT_COST, r: 8, p: 1, data: Vec::new(), salt };
+        let (encrypt, k, r) = file.kdf_key(&password.as_str()).map_err(|error| refused(error.display_log()))?.to_keys();
+        file.data = Self::from_slice(&[encrypt, k, r].concat()).seal(&to_json(&self.master_key()));
+        Ok(to_json(&file))
+    }
+
+    pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {
+        let nonce = random_bytes::<16>();
+        let mut sealed = [&nonce, plain].concat();
+        let tag = self.aead().encrypt_in_place_detached(&nonce.into(), &[], &mut sealed[nonce.len()..]);
+        sealed.extend(tag.expect("an object is below the limit of the cipher"));
+        sealed
+    }
+
+    pub(super) fn unseal(&self, sealed: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, rest) = sealed.split_first_chunk::<16>()?;
+        let (data, tag) = rest.split_last_chunk::<16>()?;
+        let mut plain = data.to_vec();
+        self.aead().decrypt_in_place_detached(nonce.into(), &[], &mut plain, tag.into()).ok()?;
+        Some(plain)
+    }
+
+    pub(crate) fn seal_json(&self, value: &impl Serialize) -> Result<Vec<u8>> {
+        Ok(self.seal(&[vec![COMPRESSED_MARK], zstd::bulk::compress(&to_json(value), COMPRESSION_LEVEL)?].concat()))
+    }
+
+    pub(super) fn unseal_json<T: DeserializeOwned>(&self, sealed: &[u8]) -> Option<T> {
+        match &self.unseal(sealed)?[..] {
+            [COMPRESSED_MARK, compressed @ ..] => serde_json::from_slice(&zstd::decode_all(compressed).ok()?).ok(),
+            plain => serde_json::from_slice(plain).ok(),
+        }
+    }
+
+    fn aead(&self) -> Aes256CtrPoly1305Aes {
+        Aes256CtrPoly1305Aes::new(&Key::from(*self.0))
+    }
+}
+
+pub(super) fn hash(data: &[u8]) -> Id {
+    id_of(digest::digest(&digest::SHA256, data))
+}
+
+pub(crate) fn id_of(digest: digest::Digest) -> Id {
+    Id::new(digest.as_ref().try_into().expect("SHA-256 has 32 bytes"))
+}
+
+pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("a file of a repository is plain data")
+}
+
+fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    rand::fill(&mut bytes);
+    bytes
+}

@@ -1,0 +1,169 @@
+//! Opens and creates a repository, and accesses its files.
+
+use super::cipher::{Cipher, hash, to_json};
+use crate::{
+    error::{Result, refused},
+    store::{Bucket, Directory, Store},
+};
+use bytes::Bytes;
+use rustic_core::{Id, repofile::ConfigFile};
+use serde::de::DeserializeOwned;
+use std::{collections::BTreeMap, ops::Range};
+use swarm_types::backup::BackupLocation;
+use swarm_volumes::backup::{Repository, STATE_REPOSITORY};
+
+/// An irreducible polynomial of degree 53, which finds the boundaries of the chunks in a stream.
+const CHUNKER_POLYNOMIAL: u64 = 0x003d_a335_8b4d_c173;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Folder {
+    Keys,
+    Packs,
+    Indexes,
+    Snapshots,
+    /// Has a file for each pack that failed a check. restic ignores this folder.
+    DamageMarks,
+}
+
+impl Folder {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Keys => "keys",
+            Self::Packs => "data",
+            Self::Indexes => "index",
+            Self::Snapshots => "snapshots",
+            Self::DamageMarks => "damaged",
+        }
+    }
+}
+
+pub(crate) struct OpenRepository {
+    pub(crate) cipher: Cipher,
+    location: Repository,
+    store: Box<dyn Store>,
+}
+
+pub(crate) fn new_config() -> ConfigFile {
+    ConfigFile::new(2, Id::random().into(), CHUNKER_POLYNOMIAL)
+}
+
+impl OpenRepository {
+    pub(crate) fn open(location: &Repository) -> Result<Self> {
+        let repository = Self::connect(location)?;
+        if !repository.has_config(&location.path)? {
+            return Err(refused(format!("{} has no backups in {}/", location.target.url, location.path)));
+        }
+        Ok(repository)
+    }
+
+    pub(crate) fn open_or_create(location: &Repository) -> Result<Self> {
+        let repository = Self::connect(location)?;
+        repository.writable_store()?;
+        if !repository.has_config(&location.path)? {
+            if !repository.has_config(STATE_REPOSITORY)? {
+                let advice = "mount it on each manager, or run `swarm backup enable` to start anew";
+                return Err(refused(format!("{} has no backups any more; {advice}", location.target.url)));
+            }
+            repository.create()?;
+        }
+        Ok(repository)
+    }
+
+    pub(crate) fn prepare(location: &Repository) -> Result {
+        let repository = Self::connect(location)?;
+        let exists = repository.has_config(&location.path)?;
+        let store = repository.writable_store()?;
+        store.create_root()?;
+        let probe = format!("{}/probe", location.path);
+        store.write(&probe, Bytes::from_static(b"\n"))?;
+        store.remove(&probe)?;
+        repository.list(Folder::Snapshots)?;
+        if exists { Ok(()) } else { repository.create() }
+    }
+
+    fn connect(location: &Repository) -> Result<Self> {
+        if location.path.split('/').any(|name| matches!(name, "" | "." | "..")) {
+            return Err(refused(format!("{:?} is not a valid path for a repository", location.path)));
+        }
+        let store: Box<dyn Store> = match location.target.location().map_err(refused)? {
+            BackupLocation::Bucket { name, prefix } => Box::new(Bucket::new(&location.target, name, prefix)?),
+            BackupLocation::Directory(path) => Box::new(Directory(path.into())),
+        };
+        Ok(Self { cipher: Cipher::derive(&location.key, &location.path), location: location.clone(), store })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_store(self, store: Box<dyn Store>) -> Self {
+        Self { store, ..self }
+    }
+
+    fn has_config(&self, repository: &str) -> Result<bool> {
+        let cipher = Cipher::derive(&self.location.key, repository);
+        match self.store.read(&format!("{repository}/config"), None)? {
+            Some(sealed) if cipher.unseal(&sealed).is_none() => {
+                Err(refused(format!("the key does not open the backups in {}", self.location.target.url)))
+            }
+            config => Ok(config.is_some()),
+        }
+    }
+
+    /// Two leaders may do this at once, because both derive the same key.
+    fn create(&self) -> Result {
+        self.add(Folder::Keys, self.cipher.key_file(&self.location.key)?)?;
+        self.writable_store()?.write(&format!("{}/config", self.location.path), self.cipher.seal(&to_json(&new_config())).into())
+    }
+
+    fn writable_store(&self) -> Result<&dyn Store> {
+        if self.location.is_read_only { Err(refused(format!("{} is read-only", self.location.target.url))) } else { Ok(&*self.store) }
+    }
+
+    pub(crate) fn path_of(&self, folder: Folder, id: Id) -> String {
+        let name = id.to_hex();
+        let shard = if folder == Folder::Packs { format!("{}/", &name[..2]) } else { String::new() };
+        format!("{}/{}/{shard}{}", self.location.path, folder.name(), name.as_str())
+    }
+
+    /// Returns the size of each file.
+    pub(crate) fn list(&self, folder: Folder) -> Result<BTreeMap<Id, u64>> {
+        let objects = self.store.list(&format!("{}/{}", self.location.path, folder.name()))?;
+        Ok(objects.into_iter().filter_map(|(name, bytes)| Some((name.parse().ok()?, bytes))).collect())
+    }
+
+    pub(super) fn read(&self, folder: Folder, id: Id, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        self.store.read(&self.path_of(folder, id), range)
+    }
+
+    /// Returns `None` for a file that is missing or does not match its name.
+    pub(crate) fn read_intact(&self, folder: Folder, id: Id) -> Result<Option<Bytes>> {
+        Ok(self.read(folder, id, None)?.filter(|data| hash(data) == id))
+    }
+
+    pub(super) fn decode<T: DeserializeOwned>(&self, id: Id, sealed: &[u8]) -> Option<T> {
+        self.cipher.unseal_json(sealed).filter(|_| hash(sealed) == id)
+    }
+
+    /// Names the file after its contents, so it replaces no other contents.
+    pub(crate) fn add(&self, folder: Folder, data: Vec<u8>) -> Result<Id> {
+        let store = self.writable_store()?;
+        if folder == Folder::Packs {
+            store.require_space()?;
+        }
+        let id = hash(&data);
+        store.write(&self.path_of(folder, id), data.into()).map(|()| id)
+    }
+
+    pub(crate) fn remove(&self, folder: Folder, id: Id) -> Result {
+        self.writable_store()?.remove(&self.path_of(folder, id))
+    }
+
+    pub(crate) fn remove_partial_files(&self) -> Result {
+        self.writable_store()?.remove_partial_objects(&self.location.path)
+    }
+
+    /// The next backup saves the blobs of a marked pack again. A read-only repository stays as it is.
+    pub(crate) fn set_damage_mark(&self, pack: Id, is_damaged: bool) -> Result {
+        let Ok(store) = self.writable_store() else { return Ok(()) };
+        let path = self.path_of(Folder::DamageMarks, pack);
+        if is_damaged { store.write(&path, Bytes::from_static(b"\n")) } else { store.remove(&path) }
+    }
+}

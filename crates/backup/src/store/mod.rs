@@ -1,0 +1,9 @@
+//! Reads and writes the objects of a target. A write is atomic, and durable when it returns.
+
+mod bucket;
+mod directory;
+mod objects;
+
+pub(crate) use bucket::Bucket;
+pub(crate) use directory::Directory;
+pub(crate) use objects::Store;

@@ -1,0 +1,111 @@
+use super::*;
+
+/// Returns the pack of the listings and the pack of the chunks.
+fn pack_paths(fixture: &Fixture) -> [PathBuf; 2] {
+    let mut packs: Vec<_> =
+        fixture.open().list(Folder::Packs).unwrap().into_iter().map(|(id, bytes)| (bytes, id.to_hex().to_string())).collect();
+    packs.sort();
+    [&packs[0].1, &packs[1].1].map(|name| fixture.path(&format!("target/volumes/db/data/{}/{name}", &name[..2])))
+}
+
+fn flip_bit(path: &Path) {
+    let mut data = fs::read(path).unwrap();
+    data[40] ^= 1;
+    fs::write(path, data).unwrap();
+}
+
+#[test]
+fn a_damaged_pack_is_one_error_and_the_next_backup_replaces_it() {
+    let faults: [fn(&Path); 3] = [flip_bit, |path| fs::remove_file(path).unwrap(), |path| fs::write(path, "short").unwrap()];
+    for (fault, pack) in faults.into_iter().flat_map(|fault| [(fault, 0), (fault, 1)]) {
+        let fixture = Fixture::new();
+        let data = random_chunks(1);
+        let snapshot = fixture.save_file(&data);
+        let path = &pack_paths(&fixture)[pack];
+        fault(path);
+        let expected = format!("the backup is damaged: the pack {}", path.file_name().unwrap().display());
+        assert_fails(fixture.restore(&snapshot), &expected);
+        assert_fails((0..3).try_for_each(|part| fixture.run(Operation::Verify(Some((part, 3)))).map(drop)), &expected);
+        assert_fails(fixture.run(Operation::Verify(None)), &expected);
+        fixture.save().unwrap();
+        fixture.assert_restores(&snapshot, &data);
+        fixture.forget(&[], 0);
+        fixture.forget(&[], 1);
+        assert!(!path.exists());
+        fixture.assert_restores(&snapshot, &data);
+    }
+}
+
+#[test]
+fn a_backup_replaces_a_damaged_listing_that_it_needs() {
+    let fixture = Fixture::new();
+    let data = random_chunks(1);
+    fixture.save_file(&data);
+    flip_bit(&pack_paths(&fixture)[0]);
+    fixture.assert_restores(&fixture.save().unwrap(), &data);
+}
+
+#[test]
+fn a_damaged_index_or_snapshot_file_stops_no_other_backup() {
+    let fixture = Fixture::new();
+    let first = fixture.save_file(b"old");
+    let only_file = |folder| fs::read_dir(fixture.path("target/volumes/db").join(folder)).unwrap().next().unwrap().unwrap().path();
+    let snapshot_file = only_file("snapshots");
+    flip_bit(&only_file("index"));
+    assert_fails(fixture.run(Operation::Verify(None)), "the next backup replaces it");
+    fixture.restore(&first).unwrap();
+    fixture.save().unwrap();
+    fixture.forget(&[], 0);
+    fixture.assert_restores(&first, b"old");
+
+    flip_bit(&snapshot_file);
+    let second = fixture.save_file(b"new");
+    fixture.restore(&second).unwrap();
+    assert_fails(fixture.run(Operation::Forget(Vec::new())), "delete that file");
+    fs::remove_file(snapshot_file).unwrap();
+    fixture.assert_restores(&second, b"new");
+}
+
+#[test]
+fn a_read_error_leaves_no_snapshot() {
+    let fixture = Fixture::new();
+    let unreadable = fs::File::open(fixture.path("volume")).unwrap();
+    assert_fails(fixture.save_stream(b"start".chain(unreadable)), "could not read dump");
+    assert_eq!(fixture.run(Operation::List).unwrap().snapshots, []);
+}
+
+#[test]
+fn a_wrong_key_and_a_read_only_target_change_nothing() {
+    let mut fixture = Fixture::new();
+    let snapshot = fixture.save_file(b"data");
+    let before = describe_tree(&fixture.path("target"));
+    fixture.location.is_read_only = true;
+    fixture.assert_restores(&snapshot, b"data");
+    assert_fails(fixture.save(), "is read-only");
+    assert_fails(fixture.run(Operation::Prepare), "is read-only");
+    assert_fails(fixture.run(Operation::Forget(vec![snapshot.id.clone()])), "is read-only");
+    fixture.location.is_read_only = false;
+    fixture.location.key = BackupKey::from_random([8; 32]);
+    assert_fails(fixture.restore(&snapshot), "the key does not open the backups in file://");
+    assert_fails(fixture.run(Operation::Prepare), "the key does not open");
+    fixture.location.path = "volumes/new".to_owned();
+    assert_fails(fixture.save(), "the key does not open");
+    assert_eq!(describe_tree(&fixture.path("target")), before);
+}
+
+#[test]
+fn no_backup_goes_to_an_empty_mount_point() {
+    let fixture = Fixture::new();
+    fs::remove_dir_all(fixture.path("target/state")).unwrap();
+    assert_fails(fixture.save(), "has no backups any more");
+    assert_eq!(fs::read_dir(fixture.path("target")).unwrap().count(), 0);
+}
+
+#[test]
+fn a_target_has_a_valid_url() {
+    let mut fixture = Fixture::new();
+    for url in ["", "/backups", "file://backups", "file:///", "file:///a/../b", "s3://", "s3://user:secret@bucket", "s3://bucket//a"] {
+        fixture.location.target.url = url.to_owned();
+        assert_fails(fixture.run(Operation::List), "must be s3://BUCKET[/PREFIX] or file:///DIRECTORY");
+    }
+}
