@@ -95,12 +95,15 @@ pub use specs::spec_diff::is_up_to_date;
 pub use specs::template::PREFERENCES_MAX;
 pub use status_text::{Filter, TaskError, has_failed_update};
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
-pub use volume_moves::{cancel_move, end_copy_pass, start_move};
+pub use volume_moves::moves::{cancel_move, end_copy_pass, start_move};
+pub use volume_moves::recovery::{advance_data_recovery, plan_data_recovery};
+pub use volume_moves::restores::{RestoreRequest, StartedRestore, start_restore};
 pub use volumes::commands::{VolumeError, adopt_slot_volume, adopt_volume, forget_volume};
 pub use volumes::conditions::{
     UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies, unsettled_copies,
 };
-pub use volumes::mounts::{awaits_volumes, group_claims, has_anonymous_data, is_sticky, volume_users};
+pub use volumes::missing_data::{backup_of, last_awaited_backup, restore_command};
+pub use volumes::mounts::{awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks, volume_users};
 pub use volumes::queries::{move_status, volume_uses};
 pub use volumes::stack_files::{accept_listed_writers, explain_unlisted_writer, track_writers};
 pub use volumes::upkeep::{UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search, volumes_to_search};

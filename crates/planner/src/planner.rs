@@ -155,7 +155,6 @@ impl Planner {
                     | Key::AlertSettings
                     | Key::AlertLog
                     | Key::BackupSettings
-                    | Key::BackupSource(_)
                     | Key::BackupRun(_)
                     | Key::ServiceHistory(_)
                     | Key::User(_)
@@ -167,6 +166,8 @@ impl Planner {
                 ) => {}
                 // A network change affects only tasks that wait for an address. The scheduler retries them when the loads change.
                 (Key::Network(_), ..) => self.loads.set_changed(),
+                // The error of a pending task names a backup.
+                (Key::BackupSource(_), ..) => self.loads.set_changed(),
                 // The later services of a deployment may share the data of a pending task.
                 (Key::Stack(_), ..) => self.loads.set_changed(),
             }

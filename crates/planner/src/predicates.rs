@@ -1,10 +1,10 @@
 //! Classifies tasks, specs and nodes in the terms that the orchestrator, the allocator and the scheduler share.
 
 use std::sync::Arc;
-use swarm_state::{Node, Service, Task};
+use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
-    Availability, EndpointSpec, Labels, NodeState, PortConfig, PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState,
-    placement::TaskMoveState,
+    Availability, EndpointSpec, Labels, NodeId, NodeState, PortConfig, PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec,
+    TaskState, placement::TaskMoveState,
 };
 
 /// The status message of a task that the planner rejected because it no longer fits its node.
@@ -78,6 +78,11 @@ pub(crate) fn is_draining(task: &Task) -> bool {
 /// Whether the node's availability is `drain` and the node is not down.
 pub(crate) fn is_drained(node: &Node) -> bool {
     node.api.status.state != NodeState::Down && node.api.spec.availability == Availability::Drain
+}
+
+/// Whether the node is down or removed.
+pub(crate) fn is_node_gone(state: &State, id: NodeId) -> bool {
+    state.node(id).is_none_or(|node| node.api.status.state == NodeState::Down)
 }
 
 /// Whether the node exists and is neither down nor drained.

@@ -25,7 +25,7 @@ use crate::{
     sidecars::{attach, is_sidecar_service, sidecars_of},
     slots::SlotKey,
     specs::{defaults::FAILURE_WINDOW, template::Template},
-    volumes::mounts::slot_data,
+    volumes::{missing_data::may_await_restore, mounts::slot_data},
 };
 use filters::{FilterFailures, PlacementRequest};
 use rank::{NodeChoice, NodeQueue};
@@ -141,7 +141,7 @@ fn place_tasks(
 ) {
     let request = PlacementRequest::of(pass.state, service, template);
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
-    let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty();
+    let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty() || may_await_restore(pass.state, template.spec.id);
     let tasks = if has_volumes { volumes::place_bound_tasks(pass, &request, tasks, &mut reasons) } else { tasks };
     let to_record: Vec<_> = tasks.iter().filter(|_| has_volumes).map(|(key, task)| (*key, task.id)).collect();
     let (preset, mut free): (Group, Group) = tasks.into_iter().partition(|(_, task)| task.node_id.is_some());

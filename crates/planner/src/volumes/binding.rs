@@ -1,12 +1,13 @@
 //! Decides on which nodes the volumes of a task allow it to run.
 
 use super::{
+    missing_data::{backup_of, explain_missing_data, explain_restore, restore_command},
     mounts::{accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims, written},
     records::{COPIES_MAX, HomeRank, VolumeRecords, is_inherited, is_of_stack},
     stack_files::explain_unlisted_writer,
 };
 use crate::{
-    predicates::{is_desired, is_ready, may_become_ready},
+    predicates::{is_desired, is_node_gone, is_ready, may_become_ready},
     service_status::replicas,
     specs::{constraint::parse_constraints, template::Templates},
 };
@@ -74,6 +75,9 @@ struct SlotRequest<'r, 'a> {
 impl VolumeRecords<'_> {
     /// `task` has a node only if it can run on no other: it is global, a sidecar, or the successor in a move.
     pub(crate) fn binding(&self, task: &Task, templates: &Templates) -> Binding {
+        if let Some(reason) = explain_missing_data(self, task) {
+            return Binding::Blocked(reason);
+        }
         let names = slot_data(self.state, task.spec, task.slot);
         if names.is_empty() || awaits_volumes(self.state, task) {
             return Binding::Unbound;
@@ -89,7 +93,9 @@ impl VolumeRecords<'_> {
         let Some(node) = task.node_id.or(binding.home()) else { return binding };
         let damage = |volume: &Volume| {
             let copy = volume.copies.get(&node).filter(|_| binding.home().is_some())?;
-            copy.condition.explain(&volume.name, &copy.hostname).map(|(cause, advice)| format!("{cause}: {advice}"))
+            let (cause, advice) = copy.condition.explain(&volume.name, &copy.hostname)?;
+            let restore = restore_command(self.state, &volume.name, node).map(|command| format!("return to its backup with `{command}`, "));
+            Some(format!("{cause}: {}{advice}", restore.unwrap_or_default()))
         };
         let mut claimed = volumes.iter().filter(|volume| owner.is_some() || !is_bind_path(&volume.name));
         claimed.find_map(|volume| self.obstacle(volume, node).or_else(|| damage(volume))).map_or(binding, Binding::Blocked)
@@ -98,7 +104,10 @@ impl VolumeRecords<'_> {
     /// Returns why no task may mount the volume on this node.
     fn obstacle(&self, volume: &Volume, node: NodeId) -> Option<String> {
         let name = &volume.name;
-        if let Some(moving) = self.move_of(volume)
+        if let Some(reason) = explain_restore(self, volume, node) {
+            return Some(reason);
+        }
+        if let Some(moving) = self.move_of(volume).filter(|moving| moving.restore.is_none())
             && [moving.source, moving.target].contains(&node)
             && (moving.phase != MovePhase::Copying || volume.current_copies().all(|(id, _)| id != node))
         {
@@ -118,10 +127,12 @@ impl VolumeRecords<'_> {
         let host = self.get(name).and_then(|volume| volume.copies.get(&node)).map_or("", |copy| &copy.hostname);
         let has_several = self.get(name).is_some_and(|volume| volume.current_copies().nth(1).is_some());
         let [on, from] = ["node", "from"].map(|flag| if has_several { format!("--{flag} {host} {name}") } else { name.to_owned() });
+        let restore =
+            restore_command(self.state, name, node).map(|command| format!("restore its backup with `{command}`, ")).unwrap_or_default();
         let Some(node) = self.state.node(node) else {
             return format!(
                 "volume {name} is on node {host}, which was removed: run `swarm volume adopt {from} NODE` if the host has joined again, \
-                 or give up the data with `swarm volume forget {on}`"
+                 {restore}or give up the data with `swarm volume forget {on}`"
             );
         };
         let moving = if is_bind_path(name) {
@@ -130,7 +141,7 @@ impl VolumeRecords<'_> {
             format!("run `swarm volume move {from} NODE`")
         };
         let detail = match (node.api.status.state, node.api.spec.availability) {
-            (NodeState::Down, _) => format!("is down: start it, or give up the data with `swarm volume forget {on}`"),
+            (NodeState::Down, _) => format!("is down: start it, {restore}or give up the data with `swarm volume forget {on}`"),
             (_, Availability::Drain) => format!("is drained: activate it, or {moving}"),
             (_, Availability::Pause) => format!("is paused: activate it, or {moving}"),
             _ if !is_ready(node) => "is not ready".to_owned(),
@@ -164,7 +175,13 @@ impl SlotRequest<'_, '_> {
         match self.find_data(&deciding).transpose().or_else(|| self.find_data(&paths).transpose()) {
             Some(Ok((node, volume))) => {
                 let place = format!("on the node of volume {}, which the task needs too:", volume.name);
-                self.explain_sibling(volumes, node, &place).map_or(Binding::Node { node, volume: volume.name.clone() }, Binding::Blocked)
+                // The error of the task then offers the restore.
+                let state = self.records.state;
+                let saved = volumes
+                    .iter()
+                    .find(|it| is_node_gone(state, node) && it.copies.contains_key(&node) && backup_of(state, &it.name, node).is_some());
+                let volume = saved.unwrap_or(&volume).name.clone();
+                self.explain_sibling(volumes, node, &place).map_or(Binding::Node { node, volume }, Binding::Blocked)
             }
             Some(Err(reason)) => Binding::Blocked(reason),
             None => self.bind_new(volumes),

@@ -52,6 +52,20 @@ pub enum VolumeError {
     NoTarget(String),
     #[error("{0} moves are running: wait until one has ended")]
     TooManyMoves(usize),
+    #[error("volume {0} has no backup: `swarm backup ls` lists the backups")]
+    NoBackup(String),
+    #[error("volume {volume} has no backup from node {node}: `swarm backup ls` lists the backups")]
+    NoBackupFromNode { volume: String, node: String },
+    #[error("volume {0} has no backup from that time or earlier: `swarm backup ls {0}` lists its backups")]
+    NoEarlierBackup(String),
+    #[error("volume {volume} has backups from several nodes ({nodes}): name one with --from")]
+    AmbiguousBackup { volume: String, nodes: String },
+    #[error("volume {0} is being restored: wait, or run `swarm volume restore --cancel {0}`")]
+    Restoring(String),
+    #[error("a volume {0} exists, or a service mounts that name: choose another one")]
+    NameTaken(String),
+    #[error("the tasks of volume {volume} also need volume {other} on node {node}: restore it there, and then run `swarm volume move`")]
+    Inseparable { volume: String, other: String, node: String },
 }
 
 /// Gives up one copy. Its slots then start on an empty volume. `node` is a host name or an id, or empty for the only current copy.
@@ -76,7 +90,7 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
     let volume = records.edit(name);
     if is_bound && may_return && copy.state == CopyState::InUse {
         // A new slot would otherwise start on the old files.
-        volume.copies.insert(node, VolumeCopy { state: CopyState::Kept, slots: [].into(), left_by: None, ..copy.clone() });
+        volume.copies.insert(node, VolumeCopy { state: CopyState::Kept, slots: [].into(), left_by: None, recovery: None, ..copy.clone() });
         volume.is_pinned = true;
     } else {
         volume.copies.remove(&node);
@@ -140,6 +154,7 @@ pub(crate) fn transfer_slots(volume: &mut Volume, sources: &[NodeId], target: &N
     for (_, old) in volume.copies.iter_mut().filter(|(id, _)| sources.contains(id) || **id == target.id()) {
         old.state = CopyState::Kept;
         old.left_by = None;
+        old.recovery = None;
         for (service, slots) in std::mem::take(&mut old.slots) {
             new.slots.entry(service).or_default().extend(slots);
         }
@@ -160,7 +175,9 @@ pub(crate) fn require_no_sibling(volume: &Volume, source: NodeId, target: &Node)
 
 pub(crate) fn idle_volume<'a>(state: &'a State, name: &str) -> Result<&'a Volume, VolumeError> {
     let volume = state.volumes().named(name).ok_or_else(|| VolumeError::Unknown(name.to_owned()))?;
-    if volume.move_id.is_some() { Err(VolumeError::Moving(name.to_owned())) } else { Ok(volume) }
+    let Some(id) = volume.move_id else { return Ok(volume) };
+    let is_restore = state.volumes().volume_move(id).is_some_and(|moving| moving.restore.is_some());
+    Err(if is_restore { VolumeError::Restoring(name.to_owned()) } else { VolumeError::Moving(name.to_owned()) })
 }
 
 /// Also finds the copy of a removed node.

@@ -3,7 +3,7 @@
 //! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a name. `records` notes on which node each
 //! slot has its data, `binding` derives where its next task may run, and `writers` and `stack_files` when it may start.
 //! `conditions` exchanges the records with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends a move, and
-//! `orchestrator/causes/volume_move.rs` replaces its tasks.
+//! `orchestrator/causes/volume_move.rs` replaces its tasks. `missing_data` holds a task until its data is back from a backup.
 //!
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that batch says so.
@@ -13,6 +13,7 @@
 pub(crate) mod binding;
 pub(crate) mod commands;
 pub(crate) mod conditions;
+pub(crate) mod missing_data;
 pub(crate) mod mounts;
 pub(crate) mod queries;
 pub(crate) mod records;

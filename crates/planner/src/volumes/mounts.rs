@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 use swarm_state::{Service, State, Task, VolumeMove};
 use swarm_types::{
-    NodeId, ServiceId, ServiceSpec, SpecId, TaskState,
+    Labels, Mount, NodeId, ServiceId, ServiceSpec, SpecId, TaskState,
     claims::{DISPOSABLE_LABEL, DataClaim, Storage, declared_targets},
-    volumes::{local_volume_sources, resolve_name, sticky_label},
+    volumes::{expand_source, local_volume_sources, resolve_name, sticky_label},
 };
 
 /// Includes the stable spec during a canary, and the sidecars.
@@ -63,6 +63,43 @@ pub(crate) fn written<'a>(claims: impl Iterator<Item = (String, DataClaim<'a>)>)
     claims.filter(|(_, claim)| claim.writes()).map(|(name, _)| name).collect()
 }
 
+/// A volume or a bind of a slot. A label can give it a backup although it is no claim.
+pub(crate) struct SlotMount<'a> {
+    pub(crate) name: String,
+    pub(crate) mount: &'a Mount,
+    /// The current labels of the service that has the mount.
+    pub(crate) labels: &'a Labels,
+}
+
+/// Includes the mounts of the sidecars. A name with the template of a host name needs the `node`.
+pub(crate) fn slot_mounts(state: &State, spec: SpecId, slot: u64, node: Option<NodeId>) -> Vec<SlotMount<'_>> {
+    let service_of = |spec: SpecId| state.service(state.spec(spec)?.service_id?);
+    let sidecars = service_of(spec).into_iter().flat_map(|service| state.sidecars_of(&service.current.spec));
+    let mut mounts = Vec::new();
+    for spec in sidecars.map(|sidecar| sidecar.current.template).chain([spec]).filter_map(|id| state.spec(id)) {
+        let labels = service_of(spec.id).map_or(&spec.service_labels, |service| &service.current.spec.labels);
+        for mount in spec.template.container_spec.iter().flat_map(|container| &container.mounts) {
+            let Some(storage @ (Storage::Volume | Storage::Bind)) = Storage::of(mount) else { continue };
+            let name = expand_source(DataClaim { storage, mount }.source(), |field| match field {
+                ".Node.ID" => node.map(|id| id.to_string()),
+                ".Node.Hostname" => node.map(|id| state.hostname(id)),
+                _ => resolve_name(&format!("{{{{{field}}}}}"), spec.service_id, &spec.service_name, slot),
+            });
+            mounts.extend(name.map(|name| SlotMount { name, mount, labels }));
+        }
+    }
+    mounts
+}
+
+/// Returns the tasks of a node whose slots mount one of the names, in the order of their ids. Includes the ended ones.
+#[must_use]
+pub fn mounting_tasks<'a>(state: &'a State, names: &BTreeSet<String>, node: NodeId) -> Vec<&'a Arc<Task>> {
+    let mounts_one = |task: &&Arc<Task>| slot_mounts(state, task.spec, task.slot, Some(node)).iter().any(|it| names.contains(&it.name));
+    let mut tasks = Vec::from_iter(state.tasks_of_node(node).filter(mounts_one));
+    tasks.sort_by_key(|task| task.id);
+    tasks
+}
+
 /// The tasks of a job or a canary have no data of their own.
 pub(crate) fn lasting_slot(task: &Task) -> Option<u64> {
     (task.job_iteration.is_none() && !task.canary).then_some(task.slot)
@@ -111,6 +148,7 @@ pub fn awaits_volumes(state: &State, task: &Task) -> bool {
     let task = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
     let brings_volume = |moving: &VolumeMove| {
         task.node_id == Some(moving.target)
+            && moving.restore.is_none()
             && !replaces_used_copy(state, moving)
             && !slot_data(state, task.spec, task.slot).is_disjoint(&moving.volumes)
     };

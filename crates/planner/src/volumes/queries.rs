@@ -51,10 +51,12 @@ pub fn volume_uses<'a>(state: &State, services: impl Iterator<Item = &'a Service
 
 #[must_use]
 pub fn move_status(state: &State, volume_move: &VolumeMove, copied_bytes: u64) -> VolumeMoveStatus {
+    let is_removed = state.node(volume_move.source).is_none();
+    let copy = volume_move.volumes.iter().find_map(|name| state.volumes().named(name)?.copies.get(&volume_move.source));
     VolumeMoveStatus {
         id: volume_move.id,
         volumes: volume_move.volumes.iter().cloned().collect(),
-        source: state.hostname(volume_move.source),
+        source: copy.filter(|_| is_removed).map_or_else(|| state.hostname(volume_move.source), |copy| copy.hostname.clone()),
         target: state.hostname(volume_move.target),
         phase: volume_move.phase,
         error: volume_move.error.clone(),

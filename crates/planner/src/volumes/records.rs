@@ -74,7 +74,8 @@ impl<'a> VolumeRecords<'a> {
             let volume = self.edit(name);
             volume.move_id = move_id;
             // The final pass leaves its attempt on the source. The agent then starts no task there for an older record.
-            if let Some(source) = volume.copies.get_mut(&volume_move.source).filter(|_| volume_move.phase == MovePhase::Finishing) {
+            let is_final_pass = volume_move.phase == MovePhase::Finishing && volume_move.restore.is_none();
+            if let Some(source) = volume.copies.get_mut(&volume_move.source).filter(|_| is_final_pass) {
                 source.recorded_at = Timestamp::default().after(Duration::from_millis(volume_move.attempt));
             }
         }
@@ -92,7 +93,7 @@ impl<'a> VolumeRecords<'a> {
     }
 
     /// Whether the slots of `owner` wait for the node of this data.
-    pub(super) fn is_sticky_data(&self, name: &str, owner: &ServiceSpec) -> bool {
+    pub(crate) fn is_sticky_data(&self, name: &str, owner: &ServiceSpec) -> bool {
         let record = self.get(name);
         record.is_some_and(|volume| volume.is_pinned || volume.move_id.is_some())
             || is_sticky(self.state, owner)

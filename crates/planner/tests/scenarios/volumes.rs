@@ -2,6 +2,7 @@
 
 mod backups;
 mod claims;
+pub(crate) mod restores;
 
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};
 use std::{sync::Arc, time::Duration};

@@ -6,15 +6,18 @@
 use crate::{
     orchestrator::{replacement::step, service_pass::ServicePass},
     planning_pass::PlanningPass,
-    predicates::{is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
+    predicates::{is_desired, is_live, is_node_gone, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
     sidecars::sidecar_tasks,
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
-    volume_moves::{printable, require_no_global_user},
-    volumes::mounts::{group_users, replaces_used_copy, slot_data},
+    volume_moves::{
+        moves::{printable, require_no_global_user},
+        restore_outcome::fail_restore,
+    },
+    volumes::mounts::{group_users, mounting_tasks, replaces_used_copy, slot_data},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_state::{Task, Volume, VolumeMove};
+use swarm_state::{RestoreKind, Task, Volume, VolumeMove};
 use swarm_types::{NodeId, NodeState, ServiceId, TaskState, Timestamp, claims::is_bind_path, volumes::MovePhase};
 
 /// A successor may need another one on its node first, for an affinity.
@@ -25,6 +28,14 @@ pub(crate) fn advance_moves(planning: &mut PlanningPass<'_>) {
     planning.dirty_set.volume_moves_due = None;
     for moving in planning.state.volumes().active_moves() {
         let mut pass = MovePass { planning, moving };
+        if let Some(restore) = &moving.restore {
+            match pass.advance_restore(restore.kind) {
+                Ok(phase) if phase == moving.phase => {}
+                Ok(phase) => planning.volumes.put_move(VolumeMove { phase, phase_since: planning.now, ..(**moving).clone() }),
+                Err(error) => fail_restore(&mut planning.volumes, planning.state, moving, &printable(&error), planning.now),
+            }
+            continue;
+        }
         for (service, task) in [moving.source, moving.target].map(|node| pass.replicas_on(node)).concat() {
             pass.planning.dirty_set.mark_slot(service, SlotKey::of(task));
         }
@@ -88,6 +99,56 @@ impl<'a> MovePass<'_, 'a> {
             }
         }
         Ok(MovePhase::Stopping)
+    }
+
+    /// A restore has no successors. The next tasks of its slots stay pending until it has ended.
+    fn advance_restore(&mut self, kind: RestoreKind) -> Result<MovePhase, String> {
+        let state = self.planning.state;
+        let VolumeMove { source, target, phase, .. } = *self.moving;
+        if phase == MovePhase::Cancelling {
+            return state.node(target).map(|_| phase).ok_or_else(|| "it was removed".to_owned());
+        }
+        if is_node_gone(state, target) {
+            return Err(format!("node {} is down", state.hostname(target)));
+        }
+        if source != target && !may_run_tasks(state.node(target).map(|node| &**node)) {
+            return Err(format!("node {} is drained", state.hostname(target)));
+        }
+        if kind == RestoreKind::Recovery && !is_node_gone(state, source) {
+            return Err(format!("node {} has returned with its data", state.hostname(source)));
+        }
+        if matches!(phase, MovePhase::Copying | MovePhase::Finishing) {
+            return Ok(phase);
+        }
+        let nodes = [source].into_iter().chain((source != target).then_some(target));
+        let users = Vec::from_iter(nodes.flat_map(|node| mounting_tasks(state, &self.moving.volumes, node)));
+        // A task on a dead node can write only to the copy that becomes a kept one.
+        let mut running = users.iter().filter(|task| is_on_node(task) && task.node_id.is_some_and(|node| !is_node_gone(state, node)));
+        if phase == MovePhase::Stopping {
+            return running.next().map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
+        }
+        if let Some(job) = users.iter().find(|task| task.job_iteration.is_some() && is_on_node(task) && is_desired(task)) {
+            return self.wait_for(job, "did not complete");
+        }
+        for task in users.iter().filter(|task| task.job_iteration.is_none() && task.primary().is_none() && !is_unplaced(task)) {
+            self.restart_slot(task);
+        }
+        Ok(MovePhase::Stopping)
+    }
+
+    /// Ignores the restart policy, also for a slot whose last task has ended with its node or its damaged files.
+    fn restart_slot(&mut self, task: &Task) {
+        let Some(service) = task.service_id.filter(|id| self.planning.state.service(*id).is_some()) else { return };
+        let key = SlotKey::of(task);
+        self.planning.dirty_set.mark_all_slots(service);
+        let mut pass = ServicePass::new(self.planning, service, task.slot == 0);
+        let tasks = pass.tasks(key);
+        if is_desired(task) || pass.is_taken(key) && tasks.last().is_some_and(|last| last.id == task.id) {
+            pass.stop(key, task.id, true);
+            if task.slot > 0 && !pass.is_taken(key) {
+                step::fill(&mut pass, key);
+            }
+        }
     }
 
     /// A node that is down may still run its tasks.

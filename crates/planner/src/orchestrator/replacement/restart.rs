@@ -43,6 +43,14 @@ fn uses_attempt(task: &Task) -> bool {
 /// Applies the restart policy of the task's own template.
 pub(crate) fn should_restart(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     pass.planning.template(task.spec).is_none_or(|template| policy_allows_restart(&template.restart, task))
+        || is_lost_with_cluster(pass, task)
+}
+
+/// A cluster that is restored with its data runs again what ran at the time of the backup.
+fn is_lost_with_cluster(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    let state = pass.planning.state;
+    let restored_at = state.backups().settings().and_then(|_| state.cluster()?.restored_at);
+    restored_at.is_some_and(|at| task.created_at < at) && !pass.is_job && !ended_by_itself(task) && !pass.is_node_alive(task.node_id)
 }
 
 /// Stops a task that ended or lost its node, and creates a replacement if the policy allows it.

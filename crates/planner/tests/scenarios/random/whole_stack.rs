@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     sidecars::assert_paired,
+    volumes::restores::back_up,
     world::{GIB, World, label},
 };
 use proptest::prelude::*;
@@ -45,6 +46,8 @@ enum Command {
     Rebalance,
     CancelRebalance,
     MoveVolume(u8),
+    BackUp,
+    RestoreVolume(u8),
     CancelMove,
     RunJob,
     EndTask(u8),
@@ -72,6 +75,8 @@ fn command() -> impl Strategy<Value = Command> {
         3 => Just(Rebalance),
         1 => Just(CancelRebalance),
         2 => any::<u8>().prop_map(MoveVolume),
+        1 => Just(BackUp),
+        2 => any::<u8>().prop_map(RestoreVolume),
         1 => Just(CancelMove),
         1 => Just(RunJob),
         3 => any::<u8>().prop_map(EndTask),
@@ -138,6 +143,7 @@ fn start_stack() -> Chaos {
         Operator(&mut world).put(spec).expect("the stack is valid");
     }
     (0..5).for_each(|_| run_round(&mut world));
+    back_up(&mut world);
     world.add_node("n3");
     world.add_node("n4");
     for (name, zone) in [("n1", "a"), ("n2", "b"), ("n3", "a")] {
@@ -184,6 +190,13 @@ fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {
             let (_, changes) = start_move(&state, VOLUME, "", target, now, &mut chaos.world.ids)?;
             chaos.world.commit(Actor::Operator, changes);
         }
+        Command::BackUp => back_up(&mut chaos.world),
+        Command::RestoreVolume(which) => {
+            let target = state.nodes().nth(usize::from(which % 8)).map(|node| &**node);
+            let request = RestoreRequest { volume: VOLUME, target, ..RestoreRequest::default() };
+            let started = start_restore(&state, request, now, &mut chaos.world.ids)?;
+            chaos.world.commit(Actor::Operator, started.changes);
+        }
         Command::CancelMove => chaos.world.commit(Actor::Operator, cancel_move(&state, VOLUME, now)?.1),
         Command::RunJob => chaos.world.commit(Actor::Operator, vec![run_job(service(JOB), now)?.1]),
         Command::EndTask(which) => {
@@ -226,7 +239,13 @@ fn check_stack(chaos: &Chaos) {
     let copies =
         Vec::from_iter(state.volumes().named(VOLUME).expect("the volume has a record").current_copies().map(|(node, _)| Some(node)));
     let is_copying = state.volumes().moves().any(|moving| moving.phase == MovePhase::Finishing);
-    for task in tasks_of("shop_db").filter(|task| task.status.state == TaskState::Running) {
+    // A restore does not wait for a node that is down. Its task stops when it returns.
+    let is_abandoned = |task: &Task| {
+        let mut restores = state.volumes().moves().filter(|it| it.restore.is_some() && it.phase >= MovePhase::Finishing);
+        !is_desired(task)
+            && restores.any(|it| Some(it.source) == task.node_id && it.source != it.target && task.created_at <= it.phase_since)
+    };
+    for task in tasks_of("shop_db").filter(|task| task.status.state == TaskState::Running && !is_abandoned(task)) {
         assert!(copies == [task.node_id] && !is_copying, "a task writes to another copy:\n{}", world.tasks("shop_db"));
     }
 
@@ -335,6 +354,7 @@ fn the_stack_accepts_each_command() {
         RunJob,
         Rebalance,
         MoveVolume(3),
+        RestoreVolume(7),
         RotateSecret,
         Autoscale(1, 2),
         Deploy(0, 1),

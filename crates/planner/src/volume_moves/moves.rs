@@ -1,6 +1,8 @@
 //! Starts a move, and stores the results of its copy passes.
 
+use super::restore_outcome::{cancel_restore, end_restore_pass};
 use crate::{
+    backups::follow_data,
     predicates::{is_live, is_ready},
     scheduler::volumes::TargetCheck,
     volumes::{
@@ -40,9 +42,6 @@ pub fn start_move(
     if state.node(source).is_none_or(|node| node.api.status.state != NodeState::Ready) {
         return Err(VolumeError::NotReady(volume.copies[&source].hostname.clone()));
     }
-    if state.volumes().active_moves().count() >= ACTIVE_MOVES_MAX {
-        return Err(VolumeError::TooManyMoves(ACTIVE_MOVES_MAX));
-    }
     let (volumes, successors) = moving_group(state, name, source, now)?;
     require_no_global_user(state, &volumes, source)?;
     let mut copies = volumes.iter().filter_map(|name| Some((name, state.volumes().named(name)?.copies.get(&source)?)));
@@ -60,30 +59,48 @@ pub fn start_move(
         Some(target) => check(target).map(|()| target)?,
         None => candidates.into_iter().find(|node| check(node).is_ok()).ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
     };
+    let volume_move = new_move(state, volumes, source, target.id(), now, ids);
+    let changes = store_new_move(state, VolumeRecords::new(state), &volume_move)?;
+    Ok((volume_move, changes))
+}
+
+pub(super) fn new_move(
+    state: &State,
+    volumes: BTreeSet<String>,
+    source: NodeId,
+    target: NodeId,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> VolumeMove {
     // The clock keeps the attempts in order after the restore of an older state.
     let millis = |at: Timestamp| u64::try_from(at.since(Timestamp::default()).as_millis()).unwrap_or_default();
     let known = volumes.iter().filter_map(|name| state.volumes().named(name)).flat_map(|volume| volume.copies.values());
     let by_clock = known.map(|copy| millis(copy.recorded_at) + 1).fold(millis(now), u64::max);
-    let volume_move = VolumeMove {
+    VolumeMove {
         id: VolumeMoveId::from_random(ids.random()),
         version: Version::default(),
         attempt: state.volumes().moves().map(|earlier| earlier.attempt + 1).fold(by_clock, u64::max),
         volumes,
         source,
-        target: target.id(),
+        target,
         phase: MovePhase::Copying,
         phase_since: now,
         error: String::new(),
         started_at: now,
         restore: None,
-    };
-    let mut records = VolumeRecords::new(state);
+    }
+}
+
+pub(super) fn store_new_move(state: &State, mut records: VolumeRecords<'_>, volume_move: &VolumeMove) -> Result<Vec<Change>, VolumeError> {
+    if state.volumes().active_moves().count() >= ACTIVE_MOVES_MAX {
+        return Err(VolumeError::TooManyMoves(ACTIVE_MOVES_MAX));
+    }
     records.put_move(volume_move.clone());
     let mut changes = records.changes();
     let mut ended: Vec<_> = state.volumes().moves().filter(|earlier| earlier.phase.is_terminal()).collect();
     ended.sort_by_key(|earlier| std::cmp::Reverse(earlier.version));
     changes.extend(ended.into_iter().skip(ENDED_MOVES_MAX).map(|earlier| Change::delete(&Object::VolumeMove(Arc::clone(earlier)))));
-    Ok((volume_move, changes))
+    Ok(changes)
 }
 
 /// Returns the volumes that must move together, and a model of each task that the target must run.
@@ -146,19 +163,27 @@ pub(crate) fn require_no_global_user(state: &State, volumes: &BTreeSet<String>, 
 pub fn cancel_move<'a>(state: &'a State, name: &str, now: Timestamp) -> Result<(&'a VolumeMove, Vec<Change>), VolumeError> {
     let volume_move = state.volumes().named(name).and_then(|volume| state.volumes().volume_move(volume.move_id?));
     let volume_move = volume_move.ok_or_else(|| VolumeError::NotMoving(name.to_owned()))?;
+    if volume_move.restore.is_some() {
+        return Ok((volume_move, cancel_restore(state, volume_move, now)));
+    }
     Ok((volume_move, end_copy_pass(state, volume_move, Err("the operator cancelled the move".to_owned()), now)))
 }
 
 /// Stores the result of a copy pass. After the last pass this is the switch. The changes conflict if the move has changed since it was read.
 #[must_use]
 pub fn end_copy_pass(state: &State, volume_move: &VolumeMove, result: Result<(), String>, now: Timestamp) -> Vec<Change> {
+    if let Some(restore) = &volume_move.restore {
+        return end_restore_pass(state, volume_move, restore, result.map_err(|error| printable(&error)), now);
+    }
     let mut records = VolumeRecords::new(state);
+    let mut changes = Vec::new();
     let mut next = VolumeMove { phase_since: now, ..volume_move.clone() };
     let target = result.and_then(|()| state.node(next.target).ok_or_else(|| format!("node {} was removed", state.hostname(next.target))));
     next.phase = match (target, volume_move.phase) {
         (Ok(_), MovePhase::Copying) => MovePhase::Preparing,
         (Ok(target), MovePhase::Finishing) => {
             next.volumes.iter().for_each(|name| transfer_slots(records.edit(name), &[next.source], target, now));
+            changes.extend(next.volumes.iter().flat_map(|name| follow_data(state, name, next.source, next.target)));
             MovePhase::Completed
         }
         (Err(error), phase) if phase < MovePhase::Cancelling => {
@@ -168,7 +193,8 @@ pub fn end_copy_pass(state: &State, volume_move: &VolumeMove, result: Result<(),
         _ => return Vec::new(),
     };
     records.put_move(next);
-    records.changes()
+    changes.extend(records.changes());
+    changes
 }
 
 pub(crate) fn printable(error: &str) -> String {

@@ -1,0 +1,15 @@
+//! Starts and ends the moves of volumes. A restore is a move whose files come from a backup.
+//!
+//! `moves` and `restores` serve the operator, and `recovery` starts the restores of a restored cluster. `restore_group` chooses their
+//! volumes and snapshots, and `restore_outcome` stores their results. `orchestrator/causes/volume_move.rs` stops the tasks.
+//!
+//! Invariants:
+//! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.
+//! - The volumes that a task writes together return together, or not at all.
+//! - The leader restores only data that a restored cluster lacks, and replaces no files with it.
+
+pub(crate) mod moves;
+pub(crate) mod recovery;
+mod restore_group;
+pub(crate) mod restore_outcome;
+pub(crate) mod restores;

@@ -1,0 +1,135 @@
+//! Decides which volumes return together, from which snapshots, and which tasks follow them.
+
+use crate::{
+    service_status::replicas,
+    volumes::{
+        missing_data::backup_of,
+        mounts::{SlotMount, slot_mounts},
+    },
+};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_state::{BackupSnapshot, BackupSource, RestoredSnapshot, Service, State, Task, VolumeCopy};
+use swarm_types::{NodeId, SpecId, TaskId, Timestamp, claims::is_bind_path};
+
+/// The data that one node has backed up.
+#[derive(Clone, Copy)]
+pub(super) struct RestoreGroup<'a> {
+    pub(super) state: &'a State,
+    pub(super) origin: NodeId,
+    /// Differs from `origin` if the slots have started on another node without their data.
+    pub(super) home: NodeId,
+}
+
+/// The slot of a job is 1, and that of a global service is 0.
+pub(super) struct UsingSlot<'a> {
+    pub(super) service: &'a Service,
+    pub(super) number: u64,
+    spec: SpecId,
+    pub(super) mounts: Vec<SlotMount<'a>>,
+}
+
+impl UsingSlot<'_> {
+    /// The first slot of a service without replicas counts.
+    pub(super) fn is_desired(&self) -> bool {
+        self.number <= replicas(self.service).max(1)
+    }
+}
+
+impl<'a> RestoreGroup<'a> {
+    pub(super) fn of(state: &'a State, name: &str, origin: NodeId) -> Self {
+        let saved = backup_of(state, name, origin).and_then(BackupSource::location);
+        let has_saved_slot = |copy: &VolumeCopy| {
+            let mut slots = saved.iter().flat_map(|location| &location.slots);
+            slots.any(|(service, numbers)| copy.slots.get(service).is_some_and(|own| own == numbers || !own.is_disjoint(numbers)))
+        };
+        let copies = state.volumes().named(name).into_iter().flat_map(|volume| volume.current_copies());
+        let homes = copies.filter(|(node, copy)| if *node == origin { !copy.slots.is_empty() } else { has_saved_slot(copy) });
+        Self { state, origin, home: homes.map(|(node, _)| node).min_by_key(|node| *node != origin).unwrap_or(origin) }
+    }
+
+    pub(super) fn copy(self, name: &str) -> Option<&'a VolumeCopy> {
+        self.state.volumes().named(name)?.homes().find(|(node, _)| *node == self.home).map(|(_, copy)| copy)
+    }
+
+    pub(super) fn backup(self, name: &str) -> Option<&'a BackupSource> {
+        backup_of(self.state, name, self.origin).filter(|_| Self::of(self.state, name, self.origin).home == self.home)
+    }
+
+    /// Only the backup lists the users of data without a claim, such as that of a global service.
+    pub(super) fn users(self, name: &str) -> Vec<UsingSlot<'a>> {
+        let saved = self.backup(name).and_then(BackupSource::location);
+        let recorded = self.copy(name).map(|copy| &copy.slots).filter(|slots| !slots.is_empty());
+        let mut users = Vec::new();
+        for (service, numbers) in recorded.or(saved.map(|location| &location.slots)).into_iter().flatten() {
+            let Some(service) = self.state.service_named(service) else { continue };
+            let spec = service.stable().unwrap_or(&service.current).template;
+            let implied = numbers.is_empty().then_some(u64::from(!service.current.spec.mode.is_global()));
+            for number in numbers.iter().copied().chain(implied) {
+                users.push(UsingSlot { service, number, spec, mounts: slot_mounts(self.state, spec, number, Some(self.home)) });
+            }
+        }
+        // A name with the template of a node changes with the removal of that node.
+        users.retain(|user| recorded.is_none() || user.mounts.iter().any(|mount| mount.name == name));
+        users
+    }
+
+    /// Returns the data that must be on one node, because a chain of slots mounts it together.
+    pub(super) fn mounted_with(self, name: &str) -> BTreeSet<String> {
+        self.connected_data(name, |_, _| true)
+    }
+
+    /// Returns the data that must have one age. A job or a reader connects no volumes, because it often mounts those of many services.
+    pub(super) fn written_with(self, name: &str) -> BTreeSet<String> {
+        self.connected_data(name, |user, it| !it.mount.read_only && user.service.job.is_none())
+    }
+
+    fn connected_data(self, name: &str, connects: impl Fn(&UsingSlot<'_>, &SlotMount<'_>) -> bool) -> BTreeSet<String> {
+        let mut names = BTreeSet::from([name.to_owned()]);
+        let mut unvisited = vec![name.to_owned()];
+        while let Some(name) = unvisited.pop() {
+            for user in self.users(&name) {
+                let mounted = Vec::from_iter(user.mounts.iter().filter(|mount| connects(&user, mount)).map(|mount| &mount.name));
+                for &other in mounted.iter().filter(|_| mounted.contains(&&name)) {
+                    let has_backup = self.backup(other).is_some();
+                    // A path such as `/var/log` relates no two services.
+                    if (has_backup || self.copy(other).is_some()) && names.insert(other.clone()) && (has_backup || !is_bind_path(other)) {
+                        unvisited.push(other.clone());
+                    }
+                }
+            }
+        }
+        names
+    }
+
+    /// Prefers the newest time at which all of the `restored` volumes that a task writes with this one have a snapshot.
+    pub(super) fn choose_snapshot(self, name: &str, restored: &BTreeSet<String>, at: Option<Timestamp>) -> Option<RestoredSnapshot> {
+        let source = self.backup(name)?;
+        let others = Vec::from_iter(self.written_with(name).intersection(restored).filter_map(|other| self.backup(other)));
+        let is_complete = |snapshot: &&BackupSnapshot| {
+            // A dump has its own time.
+            let mut frozen = others.iter().filter(|other| !snapshot.is_dump && other.snapshots.last().is_some_and(|last| !last.is_dump));
+            frozen.all(|other| other.snapshots.iter().any(|it| it.time == snapshot.time))
+        };
+        let mut candidates = source.snapshots.iter().rev().filter(|snapshot| at.is_none_or(|at| is_taken_by(snapshot, at)));
+        let BackupSnapshot { id, time, bytes, .. } = candidates.clone().find(is_complete).or_else(|| candidates.next())?;
+        Some(RestoredSnapshot { repository: source.repository.clone(), id: id.clone(), taken_at: *time, bytes: *bytes })
+    }
+
+    /// Returns a model of each task that the target must run.
+    pub(super) fn successors(self, names: &BTreeSet<String>) -> Vec<Task> {
+        let users = names.iter().flat_map(|name| self.users(name)).filter(UsingSlot::is_desired);
+        let slots = BTreeMap::from_iter(users.map(|user| ((user.service.id, user.number), user.spec)));
+        let model = |((service, slot), spec)| Task {
+            service_id: Some(service),
+            slot,
+            ..Task::new(TaskId::from_random([0; 16]), spec, Timestamp::default())
+        };
+        slots.into_iter().map(model).collect()
+    }
+}
+
+/// The lists omit the fraction of a second, so a time without one stands for the whole second.
+fn is_taken_by(snapshot: &BackupSnapshot, at: Timestamp) -> bool {
+    const SECOND_NANOS: i64 = 1_000_000_000;
+    snapshot.time <= at || snapshot.time.as_nanos() / SECOND_NANOS * SECOND_NANOS == at.as_nanos()
+}

@@ -1,0 +1,115 @@
+//! Stores the results of a restore.
+//!
+//! Invariant: no task starts on a part of a restore. One that fails while it exchanges the files of the tasks stays in the phase
+//! `cancelling` until the node has undone that.
+
+use super::restore_group::RestoreGroup;
+use crate::{
+    backups::follow_data,
+    predicates::is_node_gone,
+    volumes::{commands::transfer_slots, records::VolumeRecords},
+};
+use std::collections::BTreeSet;
+use swarm_state::{BackupSource, Change, CopyRecovery, Node, RestoreKind, State, VolumeMove, VolumeRestore};
+use swarm_types::{Timestamp, volumes::MovePhase};
+
+/// Stores the result of the download, of the installation, or of undoing it.
+pub(super) fn end_restore_pass(
+    state: &State,
+    moving: &VolumeMove,
+    restore: &VolumeRestore,
+    result: Result<(), String>,
+    now: Timestamp,
+) -> Vec<Change> {
+    let mut records = VolumeRecords::new(state);
+    let mut changes = Vec::new();
+    let enter = |phase| VolumeMove { phase, phase_since: now, ..moving.clone() };
+    let target = result.and_then(|()| state.node(moving.target).ok_or_else(|| "the node was removed".to_owned()));
+    match (target, moving.phase) {
+        (Ok(_), MovePhase::Copying) => records.put_move(enter(MovePhase::Preparing)),
+        (Ok(target), MovePhase::Finishing) => {
+            let group = RestoreGroup { state, origin: restore.origin, home: moving.source };
+            for name in &moving.volumes {
+                if restore.kind == RestoreKind::Beside {
+                    transfer_slots(records.edit(name), &[], target, now);
+                } else {
+                    switch_copy(&mut records, group, name, target, now);
+                    changes.extend(follow_data(state, name, restore.origin, moving.target));
+                }
+            }
+            mark_missing_data(&mut records, group, &moving.volumes);
+            records.put_move(enter(MovePhase::Completed));
+        }
+        (Ok(_), MovePhase::Cancelling) => records.put_move(enter(MovePhase::Failed)),
+        (Err(error), phase) if !phase.is_terminal() => fail_restore(&mut records, state, moving, &error, now),
+        _ => {}
+    }
+    changes.extend(records.changes());
+    changes
+}
+
+fn switch_copy(records: &mut VolumeRecords<'_>, group: RestoreGroup<'_>, name: &str, target: &Node, now: Timestamp) {
+    let volume = records.edit(name);
+    transfer_slots(volume, &[group.home, group.origin], target, now);
+    // The record of a removed volume is gone, and each replica must still find its own data.
+    let saved = group.backup(name).and_then(BackupSource::location).filter(|_| group.copy(name).is_none());
+    if let Some((location, copy)) = saved.zip(volume.copies.get_mut(&target.id())) {
+        copy.slots.extend(location.slots.clone().into_iter().filter(|(_, numbers)| !numbers.is_empty()));
+    }
+}
+
+/// The tasks also wait for their data without a backup, which has stayed on the dead node.
+fn mark_missing_data(records: &mut VolumeRecords<'_>, group: RestoreGroup<'_>, restored: &BTreeSet<String>) {
+    let related = restored.iter().filter(|_| is_node_gone(group.state, group.home)).flat_map(|name| group.mounted_with(name));
+    for name in related.filter(|name| !restored.contains(name) && group.copy(name).is_some()) {
+        if let Some(copy) = records.edit(&name).copies.get_mut(&group.home) {
+            let obstacle = format!("has stayed on node {}", copy.hostname);
+            copy.recovery.get_or_insert(CopyRecovery { is_manual: true, failed_on: BTreeSet::new(), obstacle });
+        }
+    }
+}
+
+/// The leader does not repeat a cancelled restore. A second call ends the wait for a node that is down.
+pub(super) fn cancel_restore(state: &State, moving: &VolumeMove, now: Timestamp) -> Vec<Change> {
+    let mut records = VolumeRecords::new(state);
+    if moving.phase != MovePhase::Cancelling {
+        fail_restore(&mut records, state, moving, "the operator cancelled the restore", now);
+    } else if is_node_gone(state, moving.target) {
+        fail_restore(&mut records, state, moving, "it is down", now);
+    }
+    edit_recoveries(&mut records, moving, |recovery, _| recovery.is_manual = true);
+    records.changes()
+}
+
+pub(crate) fn fail_restore(records: &mut VolumeRecords<'_>, state: &State, moving: &VolumeMove, error: &str, now: Timestamp) {
+    let target = state.hostname(moving.target);
+    edit_recoveries(records, moving, |recovery, hostname| {
+        recovery.failed_on.insert(moving.target);
+        // The same host may have joined again, with newer files.
+        recovery.is_manual |= hostname == target;
+        recovery.obstacle = format!(
+            "could not be restored on node {target} ({error}): try again with `swarm volume restore`, \
+             or accept the files of a node with `swarm volume adopt`"
+        );
+    });
+    let is_in_place = moving.source == moving.target && moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);
+    let (phase, error) = match moving.phase {
+        MovePhase::Finishing if is_in_place => (MovePhase::Cancelling, error.to_owned()),
+        MovePhase::Cancelling => {
+            (MovePhase::Failed, format!("{}; node {target} may still have restored files in place: {error}", moving.error))
+        }
+        _ => (MovePhase::Failed, error.to_owned()),
+    };
+    records.put_move(VolumeMove { phase, error, phase_since: now, ..moving.clone() });
+}
+
+/// `edit` also gets the host name of the copy.
+fn edit_recoveries(records: &mut VolumeRecords<'_>, moving: &VolumeMove, edit: impl Fn(&mut CopyRecovery, &str)) {
+    for name in &moving.volumes {
+        if let Some(copy) = records.edit(name).copies.get_mut(&moving.source)
+            && let Some(recovery) = &mut copy.recovery
+        {
+            edit(recovery, &copy.hostname);
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Tests that a restore deletes nothing, and that no task of a restored cluster starts without its data.
+
+use super::*;
+use swarm_planner::backups::{self, Coverage};
+use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, Cluster};
+use swarm_types::backup::{BackupKey, BackupTarget};
+use swarm_types::backup_policy::{EXCLUDE_LABEL, INCLUDE_LABEL};
+
+/// Gives all covered data a snapshot.
+pub(crate) fn back_up(world: &mut World) {
+    back_up_except(world, "");
+}
+
+fn back_up_except(world: &mut World, failing: &str) {
+    if world.state.backups().settings().is_none() {
+        let settings = BackupSettings {
+            version: Version::default(),
+            target: BackupTarget::default(),
+            key: BackupKey::from_random([1; 32]),
+            schedule: "@daily".to_owned(),
+            timezone: "UTC".to_owned(),
+            retention: "last=9".parse().unwrap(),
+            enabled_at: None,
+        };
+        world.commit(Actor::Operator, backups::enable(&world.state, settings, &[], world.now).unwrap());
+    }
+    reconcile_sources(world);
+    let changes = world.state.backups().sources().filter(|source| !source.is_retired && source.name() != failing).map(|source| {
+        let mut source = BackupSource::clone(source);
+        let id = format!("{}@{}#{}", source.name(), source.location().map_or("", |it| &it.hostname), source.snapshots.len() + 1);
+        source.snapshots.push(BackupSnapshot { id, time: world.now.after(Duration::from_millis(5)), ..BackupSnapshot::default() });
+        Change::update(Object::BackupSource(Arc::new(source)))
+    });
+    world.commit(Actor::Planner, changes.collect());
+    world.advance(1);
+}
+
+fn reconcile_sources(world: &mut World) {
+    let plan = backups::plan_backups(&world.state, &Coverage::of(&world.state), world.now, &mut world.ids);
+    world.commit(Actor::Planner, plan.changes);
+}
+
+fn saved(world: World) -> World {
+    let mut world = world.settled();
+    back_up(&mut world);
+    world
+}
+
+fn of(volume: &str) -> RestoreRequest<'_> {
+    RestoreRequest { volume, ..RestoreRequest::default() }
+}
+
+fn describe(world: &World, moving: &VolumeMove) -> String {
+    let ids = Vec::from_iter(moving.restore.iter().flat_map(|it| it.snapshots.values()).map(|it| it.id.as_str()));
+    format!("{} to {}", ids.join(" "), world.state.hostname(moving.target))
+}
+
+/// Returns the snapshots and the target, or the error.
+fn restore(world: &mut World, request: RestoreRequest<'_>, target: &str) -> String {
+    let target = (!target.is_empty()).then(|| Arc::clone(world.node(target)));
+    match start_restore(&world.state, RestoreRequest { target: target.as_deref(), ..request }, world.now, &mut world.ids) {
+        Ok(started) => {
+            world.commit(Actor::Operator, started.changes);
+            describe(world, &started.volume_move)
+        }
+        Err(error) => error.to_string(),
+    }
+}
+
+fn end_pass(world: &mut World, result: Result<(), &str>) {
+    world.commit(Actor::Planner, end_copy_pass(&world.state, &last_move(world), result.map_err(str::to_owned), world.now));
+}
+
+/// Restores the state of the world. Its nodes have yet to return.
+fn restored(mut world: World) -> World {
+    world.history_limit(5);
+    let cluster = Cluster { restored_at: Some(world.now), ..Cluster::clone(world.state.cluster().unwrap()) };
+    world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
+    world.commit(Actor::Operator, plan_data_recovery(&world.state, world.now));
+    world
+}
+
+/// Runs the leader's controllers, and returns the restores that wait for their download.
+fn recover(world: &mut World) -> String {
+    for _ in 0..20 {
+        world.settle();
+        reconcile_sources(world);
+        let batches = advance_data_recovery(&world.state, world.now, &mut world.ids);
+        if batches.is_empty() {
+            let mut active = Vec::from_iter(world.state.volumes().active_moves().map(|moving| describe(world, moving)));
+            active.sort();
+            return active.join(", ");
+        }
+        batches.into_iter().for_each(|changes| world.commit(Actor::Planner, changes));
+    }
+    panic!("the recovery does not settle");
+}
+
+fn complete(world: &mut World) {
+    for moving in Vec::from_iter(world.state.volumes().active_moves().map(|moving| moving.id)).repeat(2) {
+        world.commit(Actor::Planner, end_copy_pass(&world.state, world.state.volumes().volume_move(moving).unwrap(), Ok(()), world.now));
+        world.settle_for(1);
+    }
+    assert_eq!(world.state.volumes().active_moves().count(), 0);
+}
+
+#[test]
+fn a_restore_in_place_stops_all_users_only_for_the_exchange() {
+    let world = World::with_nodes(2).service_with("db", 1, both(mount("data"), restart(RestartCondition::None, Duration::ZERO, 0)));
+    let mut world = saved(world.settled().global_with("agent", mount("data")).service_with("log", 1, label(sidecar::SIDECAR_LABEL, "db")));
+    assert!(restore(&mut world, of("data"), "").contains("several nodes (n1, n2)"));
+    assert_eq!(restore(&mut world, RestoreRequest { from: "n1", ..of("data") }, ""), "data@n1#1 to n1");
+    assert!(start(&mut world, "data", "n2").unwrap_err().contains("is being restored"));
+    assert_eq!(world.step(), "");
+    advance_to(&mut world, MovePhase::Finishing);
+    assert_waits(&mut world, "db.1", "volume data is being restored on node n1");
+    assert_waits(&mut world, "agent.n1", "volume data is being restored on node n1");
+    assert_eq!([world.running("agent"), world.running("log")], [1, 0]);
+    end_pass(&mut world, Ok(()));
+    assert_eq!(["db.1", "agent.n1", "log.1"].map(|slot| location(&mut world, slot)), ["n1"; 3]);
+}
+
+#[test]
+fn no_task_starts_on_a_part_of_a_failed_restore() {
+    let mut world = saved(World::with_nodes(2).service_with("db", 1, mount("data wal")));
+    restore(&mut world, of("data"), "");
+    advance_to(&mut world, MovePhase::Finishing);
+    world.down("n1");
+    assert_waits(&mut world, "db.1", "volume data is being restored");
+    world.node_state("n1", NodeState::Ready);
+    assert_waits(&mut world, "db.1", "volume data is being restored");
+    end_pass(&mut world, Ok(()));
+    assert_eq!((last_move(&world).phase, last_move(&world).error.as_str()), (MovePhase::Failed, "node n1 is down"));
+    assert_eq!(location(&mut world, "db.1"), "n1");
+}
+
+#[test]
+fn the_volumes_that_a_task_writes_return_to_one_time() {
+    let read_only = |spec: &mut ServiceSpec| {
+        spec.task_template.container_spec.iter_mut().flat_map(|it| &mut it.mounts).for_each(|mount| mount.read_only = true);
+    };
+    let world = World::with_nodes(1).service_with("db", 1, sticky("data wal")).service_with("web", 1, sticky("files"));
+    let mut world = world.service_with("reader", 1, both(mount("data files"), read_only)).settled();
+    world.add_node("n2");
+    assert!(restore(&mut world, of("data"), "").starts_with("volume data has no backup:"));
+    let first = world.now;
+    ["", "", "wal"].into_iter().for_each(|failing| back_up_except(&mut world, failing));
+    for (request, target, expected) in [
+        (of("data"), "", "data@n1#2 wal@n1#2 to n1"),
+        (RestoreRequest { at: Some(first), ..of("wal") }, "", "data@n1#1 wal@n1#1 to n1"),
+        (RestoreRequest { at: Some(Timestamp::from_nanos(1)), ..of("wal") }, "", "volume wal has no backup from that time"),
+        (of("data"), "n2", "the tasks of volume data also need volume files on node n1"),
+        (RestoreRequest { beside: Some("wal"), ..of("data") }, "", "a volume wal exists"),
+    ] {
+        let outcome = restore(&mut world, request, target);
+        assert!(outcome.starts_with(expected), "{outcome}");
+        complete(&mut world);
+    }
+    let task = world.newest("db.1");
+    assert_eq!(restore(&mut world, RestoreRequest { beside: Some("old"), ..of("data") }, "n2"), "data@n1#3 to n2");
+    complete(&mut world);
+    assert_eq!(world.newest("db.1"), task);
+    assert_eq!(location(&mut world.service_with("viewer", 1, mount("old")), "viewer.1"), "n2");
+}
+
+#[test]
+fn a_dead_host_that_returns_is_no_second_home() {
+    let mut world = saved(World::with_nodes(3).service_with("db", 1, both(sticky("data cache"), label(EXCLUDE_LABEL, "/cache"))));
+    world.down("n1");
+    assert_eq!(recover(&mut world), "");
+    let reason = location(&mut world, "db.1");
+    assert!(reason.contains("is down: start it, restore its backup with `swarm volume restore data`"), "{reason}");
+    assert!(last_awaited_backup(&world.state, &world.newest("db.1")).is_some());
+    assert_eq!(restore(&mut world, of("data"), "n3"), "data@n1#1 to n3");
+    complete(&mut world);
+    recover(&mut world);
+    assert_waits(&mut world, "db.1", "volume cache was on node n1, and has no backup");
+    world.commit(Actor::Operator, forget_volume(&world.state, "cache", "n1").unwrap());
+    assert_eq!(location(&mut world, "db.1"), "n3");
+    world.node_state("n1", NodeState::Ready);
+    world.down("n3");
+    assert_waits(&mut world, "db.1", "volume data is on node n3, which is down");
+    assert_eq!(world.state.volumes().named("data").unwrap().state_on(world.node_id("n1")), Some(CopyState::Kept));
+}
+
+#[test]
+fn a_task_that_has_started_empty_gets_its_data_where_it_runs() {
+    let mut world = saved(World::with_nodes(2).service_with("db", 1, mount("data")));
+    world.down("n1");
+    let mut world = saved(world);
+    assert!(restore(&mut world, of("data"), "").contains("name one with --from"));
+    assert_eq!(restore(&mut world, RestoreRequest { from: "n1", ..of("data") }, ""), "data@n1#1 to n2");
+    complete(&mut world);
+    assert_eq!(location(&mut world, "db.1"), "n2");
+    assert!(unsettled_copies(&world.state).is_empty());
+    assert_eq!(restore(&mut world, of("data"), ""), "data@n1#1 to n2");
+}
+
+#[test]
+fn new_hosts_get_the_data_as_they_join() {
+    let mut world = World::with_nodes(2);
+    world.label("n1", "disk", "ssd");
+    let world = world.service_with("db", 2, both(mount("data"), restart(RestartCondition::None, Duration::ZERO, 0))).settled();
+    let world = world.service_with("fast", 1, both(sticky("index"), constrain(&["node.labels.disk==ssd"])));
+    let mut world = restored(saved(world.global_with("agent", mount("spool"))));
+    world.add_node("n3");
+    assert_eq!(recover(&mut world), "");
+    assert_waits(&mut world, "agent.n3", "volume spool is on node n1, which may still return");
+    world.down("n1");
+    world.remove_node("n2");
+    assert_eq!(recover(&mut world), "data@n1#1 to n3, spool@n1#1 to n3");
+    assert_eq!(["db", "fast", "agent"].map(|name| world.running(name)), [0; 3]);
+    complete(&mut world);
+    assert_eq!(recover(&mut world), "");
+    assert_eq!(["db.1", "agent.n3"].map(|slot| location(&mut world, slot)), ["n3"; 2]);
+    assert_waits(&mut world, "db.2", "volume data waits for a node to be restored on (node n3 already has");
+    assert_waits(&mut world, "fast.1", "volume index waits for a node to be restored on (node n3 cannot run service fast: scheduling");
+    world.add_node("n4");
+    world.label("n4", "disk", "ssd");
+    assert_eq!(recover(&mut world), "data@n2#1 to n4, index@n1#1 to n4, spool@n2#1 to n4");
+    assert_waits(&mut world, "agent.n4", "volume spool is being restored");
+    complete(&mut world);
+    assert_eq!(["db.2", "fast.1", "agent.n4"].map(|slot| location(&mut world, slot)), ["n4"; 3]);
+}
+
+#[test]
+fn an_original_node_keeps_its_newer_data() {
+    for is_late in [false, true] {
+        let mut world = restored(saved(database()));
+        world.add_node("n4");
+        if is_late {
+            world.down("n1");
+            assert_eq!(recover(&mut world), "data@n1#1 to n4");
+        }
+        world.node_state("n1", NodeState::Ready);
+        assert_eq!(recover(&mut world), "");
+        assert_eq!(location(&mut world, "db.1"), "n1");
+        world.down("n1");
+        assert_eq!(recover(&mut world), "");
+    }
+}
+
+#[test]
+fn only_a_label_lets_a_task_start_without_data_that_has_no_backup() {
+    let settings = Mount { kind: MountType::Bind, source: "/srv/etc".into(), target: "/etc".into(), read_only: true, ..Mount::default() };
+    let reads = |spec: &mut ServiceSpec| spec.task_template.container_spec.get_or_insert_default().mounts.push(settings);
+    let world = World::with_nodes(1).service_with("web", 1, both(mount("files cache"), label(EXCLUDE_LABEL, "/cache")));
+    let world = saved(world.service_with("proxy", 1, both(reads, label(INCLUDE_LABEL, "/etc"))));
+    let mut world = restored(world.service_with("db", 1, mount("data")).settled());
+    world.add_node("n2");
+    world.down("n1");
+    assert_eq!(recover(&mut world), "/srv/etc@n1#1 to n2, files@n1#1 to n2");
+    assert_waits(&mut world, "proxy.1", "volume /srv/etc is being restored");
+    complete(&mut world);
+    assert_eq!(["web.1", "proxy.1"].map(|slot| location(&mut world, slot)), ["n2"; 2]);
+    assert_waits(&mut world, "db.1", "volume data was on node n1, and has no backup");
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1").unwrap());
+    assert_eq!(location(&mut world, "db.1"), "n2");
+}
+
+#[test]
+fn a_failed_recovery_tries_each_node_once_and_none_after_the_former_host() {
+    let mut world = restored(saved(database()));
+    world.down("n1");
+    world.add_node("n4");
+    assert_eq!(recover(&mut world), "data@n1#1 to n4");
+    end_pass(&mut world, Err("no space"));
+    assert_eq!(recover(&mut world), "");
+    assert_waits(&mut world, "db.1", "volume data could not be restored on node n4 (no space)");
+    world.add_node("n5");
+    world.add_node("n6");
+    world.edit_node("n6", |node| node.api.description.hostname = "n1".into());
+    assert_eq!(recover(&mut world), "data@n1#1 to n1");
+    end_pass(&mut world, Err("it has files"));
+    assert_eq!(recover(&mut world), "");
+    restore(&mut world, of("data"), "n5");
+    complete(&mut world);
+    assert_eq!(location(&mut world, "db.1"), "n5");
+}
+
+#[test]
+fn concurrent_recoveries_do_not_overcommit_a_node() {
+    let large = |volume| both(sticky(volume), reserve_memory(5 * GIB));
+    let mut world = restored(saved(World::with_nodes(2).service_with("a", 1, large("aa")).service_with("b", 1, large("bb"))));
+    world.down("n1");
+    world.down("n2");
+    world.add_node("n3");
+    assert_eq!(recover(&mut world).matches("to n3").count(), 1);
+}
