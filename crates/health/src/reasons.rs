@@ -5,7 +5,7 @@ use crate::{
     usage::limits,
 };
 use swarm_access::View;
-use swarm_planner::{Filter, SLOW_START, TaskError, is_slow_start, waiting_reason};
+use swarm_planner::{Filter, SLOW_START, TaskError, is_slow_start, last_awaited_backup, waiting_reason};
 use swarm_state::{State, Task};
 use swarm_template::{ellipsis, human};
 use swarm_types::{GenericResource, Resources, TaskSpec, TaskState, Timestamp, access::Right};
@@ -66,7 +66,10 @@ impl Reason {
             TaskError::NoNode(filter) => Self::new(format!("there is {text}"), placement_advice(filter)),
             TaskError::Command(cause) => Self::new(format!("the command could not start: {cause}"), CHECK_COMMAND),
             // The text has the advice.
-            TaskError::Volume => Self::new(text, ""),
+            TaskError::Volume => match last_awaited_backup(state, task) {
+                Some(taken_at) => Self::new(format!("{text}; the last backup is {} old", describe_age(taken_at, now)), ""),
+                None => Self::new(text, ""),
+            },
             TaskError::Network => Self::new(text, "Free an address or a port, or give the service another network."),
             TaskError::Unknown => Self::new(text, "Remove this cause on the node, or correct the service."),
         }
@@ -87,6 +90,10 @@ impl Reason {
     pub fn to_sentence(&self, view: &View) -> String {
         to_redacted_sentence(view, &self.text)
     }
+}
+
+pub(crate) fn describe_age(time: Timestamp, now: Timestamp) -> String {
+    human::duration(now.as_nanos().saturating_sub(time.as_nanos()).max(0)).to_lowercase()
 }
 
 /// Returns the start of what the task's failed health check printed, as one line. Empty for a principal that may not read logs.

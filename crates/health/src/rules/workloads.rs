@@ -114,7 +114,10 @@ fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
     let name = ended.volumes.first().filter(|_| ended.phase == MovePhase::Failed && !is_repeated())?;
     let mut status = move_status(&view.state, ended, 0);
     view.redact_error(&mut status.error);
-    let title = format!("The volume {name} did not move to {}", status.target);
-    let advice = format!("Its data is still on {}. `swarm volume move` tries again.", status.source);
+    let (verdict, advice) = match ended.restore {
+        Some(_) => ("was not restored on", "`swarm volume restore` tries again, and `--at` takes an earlier backup.".to_owned()),
+        None => ("did not move to", format!("Its data is still on {}. `swarm volume move` tries again.", status.source)),
+    };
+    let title = format!("The volume {name} {verdict} {}", status.target);
     Some(Problem::warning(Reference::new(Kind::Volume, name, name), ended.phase_since, title, &status.error, &advice))
 }
