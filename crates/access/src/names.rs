@@ -30,7 +30,8 @@ impl<'a> StackNames<'a> {
     }
 
     /// A name with a template must be the stack's own whatever the template inserts.
-    pub(crate) fn owns(&self, name: &str) -> bool {
+    #[must_use]
+    pub fn owns(&self, name: &str) -> bool {
         has_stack_prefix(&self.stack, name) && !self.is_of_nested_stack(name)
     }
 

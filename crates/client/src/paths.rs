@@ -214,6 +214,10 @@ pub fn reset_stack(id: &str) -> String {
 pub const RESTORE: &str = "/swarm/restore";
 /// `POST`: Start the cluster of the newest backup in a target, with its volumes and images.
 pub const RESTORE_FROM_TARGET: &str = "/swarm/restore/target";
+/// `POST`: Start to restore a volume from a backup.
+pub fn restore_volume(id: &str) -> String {
+    format!("/swarm/volumes/{}/restore", percent_encode(id))
+}
 /// `POST`: Resume the schedule of a job.
 pub fn resume_job(id: &str) -> String {
     format!("/swarm/services/{}/resume", percent_encode(id))

@@ -140,15 +140,23 @@ declare_endpoints! {
     /// - `service`: Selects the slots of this service.
     endpoint("GET", "/swarm/volume-uses", "volume.uses", Right::Read, Read(records::list_uses)) => list_volume_uses() -> 200 Vec<VolumeUse>;
     /// List the running moves of volumes, and the last ended ones. Serves `swarm volume move`.
-    endpoint("GET", "/swarm/volume-moves", "volume.moves", Cluster, LeaderRead(records::list_moves))
+    /// A restore counts as a move. Other users than the admins of the cluster get only the restores of their stacks.
+    endpoint("GET", "/swarm/volume-moves", "volume.moves", Right::Read, LeaderRead(records::list_moves))
         => list_volume_moves() -> 200 Vec<VolumeMoveStatus>;
     /// Start to move a volume and its tasks to another node. Serves `swarm volume move`.
     /// - `to`: The target. Without it the scheduler chooses.
     /// - `from`: The node of the copy, if several nodes have the volume.
     endpoint("POST", "/swarm/volumes/{id}/move", "volume.move", Cluster, Write(|c, r| records::start(c, r).boxed()))
         => move_volume() -> 200 swarm_types::volumes::StartedVolumeMove;
-    /// Cancel the move of a volume. Serves `swarm volume move --cancel`.
-    endpoint("POST", "/swarm/volumes/{id}/cancel-move", "volume.cancel-move", Cluster, Write(|c, r| records::cancel(c, r).boxed()))
+    /// Start to restore a volume from a backup. Serves `swarm volume restore`.
+    /// - `node`: The target. The default is the node of the volume, or else the choice of the scheduler.
+    /// - `from`: The node whose backups count, if several nodes have some.
+    /// - `at`: Takes the newest backup until this time, in RFC 3339.
+    /// - `as`: Names a new volume that gets the files. No task stops.
+    endpoint("POST", "/swarm/volumes/{id}/restore", "volume.restore", Deploy, Write(|c, r| volumes::restores::start(c, r).boxed()))
+        => restore_volume() -> 200 swarm_types::volumes::StartedVolumeMove;
+    /// Cancel the move of a volume. Serves `swarm volume move --cancel`. A deployer may cancel only a restore.
+    endpoint("POST", "/swarm/volumes/{id}/cancel-move", "volume.cancel-move", Deploy, Write(|c, r| records::cancel(c, r).boxed()))
         => cancel_volume_move() -> 200 VolumeMoveStatus;
     /// Give up the data of a volume on one node. Serves `swarm volume forget`.
     /// - `node`: The node of the copy, if several nodes have the volume.

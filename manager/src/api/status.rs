@@ -283,7 +283,7 @@ convert_errors! {
     RebalanceRunning => CONFLICT;
     RunError { RunError::NoSchedule(_) => BAD_REQUEST } => CONFLICT;
     UserError { UserError::Exists(_) => CONFLICT } => BAD_REQUEST;
-    VolumeError { VolumeError::Unknown(_) => NOT_FOUND } => BAD_REQUEST;
+    VolumeError { VolumeError::Unknown(_) | VolumeError::NoBackup(_) => NOT_FOUND } => BAD_REQUEST;
     swarm_volumes::VolumeError { swarm_volumes::VolumeError::Refused(_) => CONFLICT } => Plain(StatusCode::SERVICE_UNAVAILABLE);
     InvalidSwarmSpec { InvalidSwarmSpec::Name => BAD_REQUEST } => Rpc(InvalidArgument);
     RotationError { RotationError::Protocol(_) => BAD_REQUEST, RotationError::CurrentRoot(_) => Rpc(Internal) } => Rpc(InvalidArgument);

@@ -10,6 +10,7 @@ pub(crate) mod autoscaler;
 pub(crate) mod backups;
 mod canaries;
 pub(crate) mod certificates;
+mod data_recovery;
 pub(crate) mod deployer;
 mod hints;
 mod image_manifests;
@@ -56,6 +57,7 @@ impl Dependencies {
         start.run(|it, _| deployer::Deployer::new(it.context.clone()));
         start.run(|it, _| autoscaler::AutoscaleController::new(it.context.autoscaling.clone(), Arc::clone(&it.usage_link)));
         start.run(|it, _| volume_moves::VolumeMoves::new(Arc::clone(&it.copier), it.context.move_progress.clone()));
+        start.run(|_, _| data_recovery::DataRecovery::default());
         start.run(|it, _| volume_records::VolumeRecords::new(Arc::clone(&it.copier)));
         start.run(|it, term| {
             let dispatcher = it.dispatcher.clone();

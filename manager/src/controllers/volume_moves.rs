@@ -1,9 +1,9 @@
-//! Runs the two copy passes of each move, and cleans up after a failed one.
+//! Runs the two copy passes of each move or restore, and cleans up after a failed one.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
     store::{ProposeError, Store},
-    volumes::{CopyError, CopyOrder, MoveProgress, VolumeCopier},
+    volumes::{CopyError, CopyOrder, MoveProgress, RestoreOrder, VolumeCopier},
 };
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use std::{
@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 use swarm_planner::end_copy_pass;
-use swarm_state::{Batch, CopyState, Event, Key, State, VolumeMove};
+use swarm_state::{Batch, CopyState, Event, Key, RestoreKind, State, VolumeMove};
 use swarm_types::{Actor, VolumeMoveId, volumes::MovePhase};
 use tokio::time::{Instant, sleep};
 
@@ -76,11 +76,13 @@ impl MoveJob {
                 break;
             }
             let has_changed = |state: &State| state.volumes().volume_move(self.id) != Some(&moving);
+            let has_pass =
+                matches!(phase, MovePhase::Copying | MovePhase::Finishing) || *phase == MovePhase::Cancelling && moving.restore.is_some();
             // A change of the move drops its pass.
             tokio::select! {
                 biased;
                 is_closed = async { state_rx.wait_for(has_changed).await.is_err() } => if is_closed { std::future::pending().await },
-                () = self.run_pass(&moving), if matches!(phase, MovePhase::Copying | MovePhase::Finishing) => {}
+                () = self.run_pass(&moving), if has_pass => {}
             }
         }
         self.id
@@ -88,7 +90,7 @@ impl MoveJob {
 
     /// Proposes the result until the caller sees it in the state. Each proposal names the version of the move that the pass began with.
     async fn run_pass(&self, moving: &VolumeMove) {
-        let result = self.copy_volumes(moving).await;
+        let result = if moving.phase == MovePhase::Cancelling { self.undo_restore(moving).await } else { self.copy_volumes(moving).await };
         loop {
             let changes = end_copy_pass(&self.store.state(), moving, result.clone(), crate::now());
             match self.store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await {
@@ -102,21 +104,46 @@ impl MoveJob {
 
     async fn copy_volumes(&self, moving: &VolumeMove) -> Result<(), String> {
         let is_final = moving.phase == MovePhase::Finishing;
-        let copy = if is_final { VolumeCopier::final_copy } else { VolumeCopier::warm_copy };
+        let verb = if moving.restore.is_some() { "restore" } else { "copy" };
         let mut interruptions = 0;
         let mut interrupted_at = None;
         for order in self.orders(moving) {
-            while let Err(error) = copy(&*self.copier, &order, &self.copied_bytes).await {
+            while let Err(error) = self.copy_volume(moving, &order).await {
                 interruptions += 1;
                 let is_late = is_final && interrupted_at.get_or_insert_with(Instant::now).elapsed() > FINAL_RETRY_PERIOD;
                 if matches!(error, CopyError::Refused(_)) || interruptions > INTERRUPTIONS_MAX || is_late {
-                    return Err(format!("could not copy {}: {error}", order.volume));
+                    return Err(format!("could not {verb} {}: {error}", order.volume));
                 }
                 tracing::info!(volume = order.volume, %error, "the copy of a volume was interrupted; retrying");
                 sleep(RETRY_DELAY).await;
             }
         }
         Ok(())
+    }
+
+    async fn copy_volume(&self, moving: &VolumeMove, order: &CopyOrder) -> Result<(), CopyError> {
+        match (restore_order(moving, &order.volume), moving.phase == MovePhase::Finishing) {
+            (None, false) => self.copier.warm_copy(order, &self.copied_bytes).await,
+            (None, true) => self.copier.final_copy(order, &self.copied_bytes).await,
+            (Some(order), false) => self.copier.stage_snapshot(&order, &self.copied_bytes).await,
+            (Some(order), true) => self.copier.install_snapshot(&order).await,
+        }
+    }
+
+    /// Waits for the node without a limit, because the tasks can use no other one.
+    async fn undo_restore(&self, moving: &VolumeMove) -> Result<(), String> {
+        let mut outcome = Ok(());
+        for order in self.orders(moving) {
+            while let Err(error) = self.copier.abort(&order).await {
+                if let CopyError::Refused(reason) = error {
+                    outcome = Err(reason);
+                    break;
+                }
+                tracing::warn!(volume = order.volume, %error, "could not undo the restore of a volume; retrying");
+                sleep(RETRY_DELAY).await;
+            }
+        }
+        outcome
     }
 
     async fn clean_up(&self, moving: &VolumeMove) {
@@ -138,4 +165,18 @@ impl MoveJob {
         });
         orders.collect()
     }
+}
+
+fn restore_order(moving: &VolumeMove, volume: &str) -> Option<RestoreOrder> {
+    let restore = moving.restore.as_ref()?;
+    let snapshot = restore.snapshots.get(volume)?;
+    Some(RestoreOrder {
+        attempt: moving.attempt,
+        volume: volume.to_owned(),
+        target: moving.target,
+        repository: snapshot.repository.clone(),
+        snapshot: snapshot.id.clone(),
+        bytes: snapshot.bytes,
+        sets_aside: restore.kind == RestoreKind::Replace,
+    })
 }

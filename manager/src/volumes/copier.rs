@@ -1,5 +1,6 @@
 //! Declares what the leader asks of the nodes that hold volumes.
 
+use super::VolumeRestorer;
 use futures_util::future::BoxFuture;
 use std::sync::atomic::AtomicU64;
 use swarm_types::NodeId;
@@ -28,7 +29,7 @@ pub enum CopyError {
 }
 
 /// Every call is idempotent and may be dropped. A copy fails by itself when it stalls. No call changes the data on the source.
-pub trait VolumeCopier: Send + Sync {
+pub trait VolumeCopier: VolumeRestorer {
     /// Returns those of the names that are local volumes on the node.
     fn find<'a>(&'a self, node: NodeId, names: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, CopyError>>;
 

@@ -1,9 +1,10 @@
-//! Serves the requests that reach the volumes on the nodes. All but the lists need an admin of the cluster.
+//! Serves the requests that reach the volumes on the nodes. All but the lists and the restores need an admin of the cluster.
 
 pub(super) mod archive;
 pub(super) mod copies;
 pub(super) mod list;
 pub(super) mod records;
+pub(super) mod restores;
 pub(super) mod survey;
 
 use super::{ApiError, Context, status::ApiResult};

@@ -1,6 +1,6 @@
 //! Handles the endpoints that move volumes and correct their records.
 
-use super::streams;
+use super::{restores::shows_move, streams};
 use crate::api::{
     ApiError, Context,
     commit::{WritePlan, commit, linearizable_state},
@@ -36,7 +36,7 @@ pub(in crate::api) fn list_uses(_: &Context, request: &ApiRequest, view: &View) 
 
 /// Runs on the leader, because only the leader counts the bytes.
 pub(in crate::api) fn list_moves(context: &Context, _: &ApiRequest, view: &View) -> ApiResult {
-    let moves = view.state.volumes().moves();
+    let moves = view.state.volumes().moves().filter(|stored| shows_move(view, stored));
     let mut moves: Vec<_> = moves.map(|stored| move_status(&view.state, stored, context.move_progress.copied_bytes(stored.id))).collect();
     moves.sort_by_key(|status| status.started_at);
     json(StatusCode::OK, &moves)
@@ -75,6 +75,9 @@ fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
 pub(in crate::api) async fn cancel(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |view: &View| {
         let (cancelled, changes) = cancel_move(&view.state, &request.target, crate::now())?;
+        if !shows_move(view, cancelled) {
+            return Err(VolumeError::NotMoving(request.target.clone()).into());
+        }
         Ok(WritePlan { detail: request.target.clone(), ..WritePlan::new(changes, move_status(&view.state, cancelled, 0)) })
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)

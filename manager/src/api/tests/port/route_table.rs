@@ -43,9 +43,10 @@ const EXPECTATIONS: &str = "
     DELETE /swarm/alerts/{id} root 404 403
     POST /swarm/alert-silences root 400 403
     GET /swarm/volume-uses viewer 200 200
-    GET /swarm/volume-moves root 200 403
+    GET /swarm/volume-moves viewer 200 200
     POST /swarm/volumes/{id}/move root 404 403
-    POST /swarm/volumes/{id}/cancel-move root 400 403
+    POST /swarm/volumes/{id}/restore deployer 404 404
+    POST /swarm/volumes/{id}/cancel-move deployer 400 400
     POST /swarm/volumes/{id}/forget root 404 403
     POST /swarm/volumes/{id}/adopt root 400 403
     GET /swarm/registries viewer 200 200

@@ -1,0 +1,111 @@
+//! Starts the restore of a volume. A deployer restores the volumes of its stacks, on the nodes that have them.
+
+use crate::api::{
+    ApiError, Context,
+    commit::{WritePlan, commit},
+    request::ApiRequest,
+    resolve,
+    status::{ApiResult, json},
+};
+use http::StatusCode;
+use swarm_access::{Denial, StackNames, View};
+use swarm_planner::{RestoreRequest, StartedRestore, VolumeError, mounting_tasks, move_status, start_restore, volume_uses};
+use swarm_state::{BackupSource, RestoreKind, State, VolumeMove};
+use swarm_types::{Timestamp, claims::is_bind_path, volumes::StartedVolumeMove};
+use swarm_volumes::{check_name, replaced_volume_name};
+
+pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> ApiResult {
+    let volume = request.target.as_str();
+    let optional = |name| Some(request.query.get(name)).filter(|value| !value.is_empty());
+    let at = optional("at").map(Timestamp::parse).transpose().map_err(|_| ApiError::VolumeParameter("at"))?;
+    let beside = optional("as");
+    beside.map_or(Ok(()), check_name)?;
+    let plan_write = |view: &View| {
+        let state = &view.state;
+        if !state.backups().sources_of(volume).any(|(source, _)| shows_source(view, source)) {
+            return Err(VolumeError::NoBackup(volume.to_owned()).into());
+        }
+        require_own_name(view, volume, beside.unwrap_or(volume))?;
+        let target = optional("node").map(|node| resolve::node(view, node)).transpose()?.map(|node| &**node);
+        let restore = RestoreRequest { volume, from: request.query.get("from"), target, at, beside };
+        let started = start_restore(state, restore, crate::now(), &mut rand::random::<[u8; 16]>)?;
+        require_rights(view, &started)?;
+        let response = describe_start(view, &started);
+        let status = &response.status;
+        let taken_at = status.restore.map(|restore| restore.taken_at).unwrap_or_default();
+        let detail = format!("{} on {} from the backup of {volume} at {taken_at}", status.volumes.join(", "), status.target);
+        Ok(WritePlan { detail, ..WritePlan::new(started.changes, response) })
+    };
+    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+}
+
+/// Only an admin of the cluster sees a move that is no restore.
+pub(super) fn shows_move(view: &View, moving: &VolumeMove) -> bool {
+    let sources = restored_sources(&view.state, moving);
+    view.principal.is_cluster_admin() || !sources.is_empty() && sources.iter().all(|source| shows_source(view, source))
+}
+
+fn shows_source(view: &View, source: &BackupSource) -> bool {
+    view.principal.is_cluster_admin() || source.stack().is_some() && view.principal.rights.covers(source.stack())
+}
+
+fn restored_sources<'a>(state: &'a State, moving: &VolumeMove) -> Vec<&'a BackupSource> {
+    let snapshots = moving.restore.iter().flat_map(|restore| restore.snapshots.values());
+    snapshots.filter_map(|it| state.backups().sources().find(|source| source.repository == it.repository)).map(|source| &**source).collect()
+}
+
+/// A grant lets a stack mount a path or a foreign volume, but not replace it. `written` gets the files of `volume`.
+fn require_own_name(view: &View, volume: &str, written: &str) -> Result<(), Denial> {
+    let state = &view.state;
+    let stacks = state.backups().sources_of(volume).filter(|(source, _)| shows_source(view, source)).map(|(_, location)| &location.stack);
+    if view.principal.is_cluster_admin() || stacks.map(|stack| StackNames::new(state, stack)).any(|it| it.owns(volume) && it.owns(written))
+    {
+        return Ok(());
+    }
+    Err(Denial("only an admin of the cluster may restore a bind, or a volume whose name does not start with that of its stack".to_owned()))
+}
+
+fn require_rights(view: &View, StartedRestore { volume_move: moving, home, .. }: &StartedRestore) -> Result<(), Denial> {
+    let state = &view.state;
+    if view.principal.is_cluster_admin() {
+        return Ok(());
+    }
+    let users = mounting_tasks(state, &moving.volumes, moving.target);
+    let action = if !shows_move(view, moving) || users.iter().any(|task| !view.shows_task(task)) {
+        "restore data that another stack uses"
+    } else if moving.target != *home {
+        "restore a volume on another node"
+    } else if state.volumes().active_moves().any(|other| shows_move(view, other)) {
+        // All clients share the limit of moves.
+        "start a restore while another one runs"
+    } else {
+        return restored_sources(state, moving).iter().try_for_each(|source| require_own_name(view, source.name(), source.name()));
+    };
+    Err(Denial(format!("only an admin of the cluster may {action}")))
+}
+
+fn describe_start(view: &View, StartedRestore { volume_move: moving, without_backup, .. }: &StartedRestore) -> StartedVolumeMove {
+    let state = &view.state;
+    let status = move_status(state, moving, 0);
+    let mut uses = volume_uses(state, view.services().into_iter().map(|service| &**service), None);
+    uses.retain(|used| moving.volumes.contains(&used.volume) && used.node == status.source);
+    let mut warnings = Vec::from_iter(without_backup.iter().map(|name| format!("the tasks also use {name}, which has no such backup")));
+    for (source, before) in restored_sources(state, moving).into_iter().filter_map(|source| Some((source, source.shrunk_from()?.time))) {
+        if status.restore.is_some_and(|restore| restore.taken_at > before) {
+            warnings.push(format!(
+                "{} had lost much of its data before this backup: `--at {before}` takes the last one before that",
+                source.name()
+            ));
+        }
+    }
+    for name in moving.volumes.iter().filter(|_| moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace)) {
+        if moving.source == moving.target
+            || is_bind_path(name)
+            || state.volumes().named(name).is_some_and(|it| it.copies.contains_key(&moving.target))
+        {
+            let replaced = replaced_volume_name(name, moving.attempt);
+            warnings.push(format!("if {name} has files on {}, the restore keeps them in {replaced}", status.target));
+        }
+    }
+    StartedVolumeMove { status, uses, warnings }
+}
