@@ -4,6 +4,7 @@ mod archive;
 mod list;
 pub(crate) mod moves;
 mod records;
+mod restore;
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
@@ -42,6 +43,9 @@ pub(crate) enum VolumeCommand {
     /// Move a local volume and its tasks to another node
     #[command(override_usage = "[OPTIONS] VOLUME NODE")]
     Move(moves::MoveArgs),
+    /// Restore a volume from a backup, and keep its present files
+    #[command(override_usage = "[OPTIONS] VOLUME")]
+    Restore(restore::RestoreArgs),
     /// Give up the data of a volume, so that its tasks start on an empty one
     #[command(override_usage = "[OPTIONS] VOLUME")]
     Forget(records::ForgetArgs),
@@ -89,6 +93,7 @@ pub(crate) struct CreateArgs {
 pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         VolumeCommand::Move(args) => moves::run(&args, invocation, cli).await,
+        VolumeCommand::Restore(args) => restore::run(&args, invocation, cli).await,
         VolumeCommand::Forget(args) => records::forget(&args, invocation, cli).await,
         VolumeCommand::Adopt(args) => records::adopt(&args, invocation, cli).await,
         VolumeCommand::Create(args) => create(&args, invocation, cli).await,

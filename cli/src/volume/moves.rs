@@ -9,7 +9,7 @@ use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen, Slots, wa
 use std::time::{Duration, Instant};
 use swarm_client::paths;
 use swarm_template::human;
-use swarm_types::volumes::{MovePhase, StartedVolumeMove, VolumeMoveStatus};
+use swarm_types::volumes::{MovePhase, StartedVolumeMove, VolumeMoveStatus, VolumeUse};
 
 /// Covers an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -63,18 +63,22 @@ pub(crate) async fn follow_move(StartedVolumeMove { status, uses, .. }: StartedV
     if phase == MovePhase::Failed {
         return Err(CliError::new(format!("the move failed, and the data stays on {source}: {error}")));
     }
-    // All earlier tasks have ended before the last pass, and the move binds the slots. So a task that runs is on the target.
-    let mut slots = Slots::new();
-    for used in uses.into_iter().filter(|used| used.slot > 0) {
-        slots.entry(used.service).or_default().insert(used.slot);
-    }
-    if let Err(error) = wait_for_slots(&slots, PLACEMENT_TIMEOUT, cli).await {
+    if let Err(error) = wait_for_tasks(uses, cli).await {
         return Err(CliError::new(format!("the data of {volumes} has moved to {target}, but not all of its tasks run: {error}")));
     }
     print_line(&format!("Moved {volumes} to {target}. The old copy stays on {source} until 'swarm volume rm --node {source}' removes it."))
 }
 
-async fn wait_for_end(
+/// All earlier tasks have stopped before the last pass, and the move binds the slots. So a task that runs is on the target.
+pub(super) async fn wait_for_tasks(uses: Vec<VolumeUse>, cli: &Cli) -> CliResult {
+    let mut slots = Slots::new();
+    for used in uses.into_iter().filter(|used| used.slot > 0) {
+        slots.entry(used.service).or_default().insert(used.slot);
+    }
+    wait_for_slots(&slots, PLACEMENT_TIMEOUT, cli).await
+}
+
+pub(super) async fn wait_for_end(
     mut status: VolumeMoveStatus,
     mut draw: impl FnMut(&VolumeMoveStatus) -> CliResult,
     cli: &Cli,
