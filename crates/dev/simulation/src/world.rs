@@ -419,6 +419,7 @@ impl World {
         self.volumes.observe_sessions(&self.newest, |node| {
             (0..NODES).find(|index| node_id(*index) == node).map_or(0, |index| self.hosts[index].generation.index)
         });
+        self.volumes.observe_restores(&self.newest);
         whole_stack::run_containers(self)?;
         self.oracle.violation().map_or(Ok(()), Err)
     }

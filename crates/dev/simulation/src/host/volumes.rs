@@ -9,9 +9,9 @@ use std::{
     sync::{Mutex, MutexGuard, atomic::AtomicU64},
     time::Duration,
 };
-use swarm_manager::volumes::{CopyError, CopyOrder, VolumeCopier};
+use swarm_manager::volumes::{CopyError, CopyOrder, RestoreOrder, VolumeCopier, VolumeRestorer};
 use swarm_state::{CopyState, State};
-use swarm_types::{NodeId, TaskId};
+use swarm_types::{NodeId, TaskId, volumes::MovePhase};
 
 #[derive(Default)]
 struct VolumeHistory {
@@ -23,6 +23,16 @@ struct VolumeHistory {
     start_indexes: BTreeMap<u64, u64>,
     /// The attempts that have reached the agent of their target.
     delivered: BTreeSet<u64>,
+    downloaded: BTreeSet<u64>,
+    /// By attempt, until the restore has completed or is undone.
+    restores: BTreeMap<u64, StagedSnapshot>,
+}
+
+struct StagedSnapshot {
+    volume: String,
+    writes: u64,
+    /// The former contents, once the snapshot is installed.
+    set_aside: Option<u64>,
 }
 
 /// Unlike an agent, it copies a volume that is in use.
@@ -89,6 +99,16 @@ impl SimulatedVolumes {
         }
     }
 
+    /// From the completion of a restore on, a writer must find the contents of its snapshot.
+    pub(crate) fn observe_restores(&self, state: &State) {
+        let mut history = self.history();
+        for ended in state.volumes().moves().filter(|ended| ended.phase == MovePhase::Completed) {
+            if let Some(staged) = history.restores.remove(&ended.attempt) {
+                history.last_writes.insert(staged.volume, (ended.target, staged.writes));
+            }
+        }
+    }
+
     /// The intruder's node has no engine.
     pub(super) fn read(&self, name: &str, node: NodeId) -> Option<u64> {
         self.engines.get(&node)?.executor().volume_writes(name)
@@ -137,6 +157,41 @@ impl VolumeCopier for SimulatedVolumes {
         if self.history().installed.get(&order.target) == Some(&order.attempt) {
             self.engines[&order.target].executor().remove_volume(&order.volume);
         }
-        Box::pin(transfer())
+        Box::pin(async move {
+            transfer().await?;
+            if let Some(former) = self.history().restores.remove(&order.attempt).and_then(|staged| staged.set_aside) {
+                self.engines[&order.target].executor().install_volume(&order.volume, former);
+            }
+            Ok(())
+        })
+    }
+}
+
+impl VolumeRestorer for SimulatedVolumes {
+    fn stage_snapshot<'a>(&'a self, order: &'a RestoreOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
+        Box::pin(async move {
+            transfer().await?;
+            let writes = self.bucket.contents().snapshots.get(&order.snapshot).map(|(_, snapshot)| snapshot.files);
+            let writes = writes.ok_or_else(|| CopyError::Refused("the snapshot is gone".to_owned()))?;
+            let mut history = self.history();
+            // A deposed leader may repeat the call after the end of the restore.
+            if history.downloaded.insert(order.attempt) {
+                history.restores.insert(order.attempt, StagedSnapshot { volume: order.volume.clone(), writes, set_aside: None });
+            }
+            Ok(())
+        })
+    }
+
+    fn install_snapshot<'a>(&'a self, order: &'a RestoreOrder) -> BoxFuture<'a, Result<(), CopyError>> {
+        Box::pin(async move {
+            if !self.history().delivered.contains(&order.attempt) {
+                return Err(CopyError::Interrupted("the target has no session".to_owned()));
+            }
+            if let Some(staged) = self.history().restores.get_mut(&order.attempt).filter(|staged| staged.set_aside.is_none()) {
+                staged.set_aside = Some(self.read(&order.volume, order.target).unwrap_or_default());
+                self.engines[&order.target].executor().install_volume(&order.volume, staged.writes);
+            }
+            transfer().await
+        })
     }
 }

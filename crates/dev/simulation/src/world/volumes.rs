@@ -1,4 +1,4 @@
-//! Moves a volume with two writers while faults strike.
+//! Moves and restores a volume with two writers while faults strike.
 
 use super::{HEAL_TIMEOUT, NODES, World};
 use crate::{
@@ -30,7 +30,10 @@ pub(super) fn check_moves(world: &mut World) -> Result<(), String> {
         run.post_until("/services/create", Some(&spec), |run| run.world.newest.service_named(name).is_some())?;
     }
     run.wait_for_writers()?;
-    (0..MOVES).try_for_each(|number| run.move_once(number > 0))
+    (0..MOVES).try_for_each(|number| run.move_once("move?from", number > 0))?;
+    super::backups::enable(run.world)?;
+    run.until("the volume gets no backup", |run| run.world.newest.backups().sources_of(VOLUME).any(|(it, _)| !it.snapshots.is_empty()))?;
+    [false, true].into_iter().try_for_each(|has_faults| run.move_once("restore?node", has_faults))
 }
 
 struct MoveRun<'w> {
@@ -41,11 +44,12 @@ struct MoveRun<'w> {
 }
 
 impl MoveRun<'_> {
-    fn move_once(&mut self, has_faults: bool) -> Result<(), String> {
+    /// The node of the volume completes the query of `command`.
+    fn move_once(&mut self, command: &str, has_faults: bool) -> Result<(), String> {
         let earlier: BTreeSet<_> = self.world.newest.volumes().moves().map(|stored| stored.id).collect();
         let phase = |run: &Self| run.world.newest.volumes().moves().find(|stored| !earlier.contains(&stored.id)).map(|stored| stored.phase);
         let source = *self.path.last().expect("the containers have written");
-        self.post_until(&format!("/swarm/volumes/{VOLUME}/move?from={source}"), None, |run| phase(run).is_some())?;
+        self.post_until(&format!("/swarm/volumes/{VOLUME}/{command}={source}"), None, |run| phase(run).is_some())?;
         while let Some(current) = phase(self).filter(|phase| !phase.is_terminal()) {
             self.world.record_event(format!("the move is {current}"));
             if has_faults && self.world.rng.percent(FAULT_PERCENT) {
@@ -60,8 +64,9 @@ impl MoveRun<'_> {
         }
         self.world.net.heal_cuts();
         self.wait_for_writers()?;
-        let completed = self.world.newest.volumes().moves().filter(|stored| stored.phase == MovePhase::Completed).count();
-        if completed == 0 || self.path.len() != completed + 1 {
+        let moves = self.world.newest.volumes().moves().filter(|stored| stored.source != stored.target);
+        let completed = moves.filter(|stored| stored.phase == MovePhase::Completed).count();
+        if !has_faults && phase(self) != Some(MovePhase::Completed) || self.path.len() != completed + 1 {
             return Err(format!("{completed} moves have completed, and the containers wrote on {:?}", self.path));
         }
         Ok(())

@@ -237,6 +237,12 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
         9 => (format!("/swarm/volumes/{STICKY_VOLUME}/move"), json!({})),
         10 if name == DATABASE => (format!("/swarm/volumes/{STICKY_VOLUME}/cancel-move"), json!({})),
         11 => (format!("/swarm/services/{JOB}/run"), json!({})),
+        12 => {
+            // A restore on another node would let a task behind a partition run beside its successor.
+            let uses = get("/swarm/volume-uses".to_owned()).await?;
+            let node = uses.as_array()?.iter().find(|used| used["Volume"] == STICKY_VOLUME)?["Node"].as_str()?;
+            (format!("/swarm/volumes/{STICKY_VOLUME}/restore?node={node}"), json!({}))
+        }
         _ => ("/swarm/rebalance".to_owned(), json!({})),
     };
     let (status, response) = call(connector, to, "POST", &path, Some(body)).await?;
