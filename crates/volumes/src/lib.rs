@@ -1,4 +1,4 @@
-//! Copies, exports, imports and measures the local volumes of one node. All functions block.
+//! Copies, exports, imports, backs up, restores and measures the local volumes of one node. All functions block.
 //!
 //! A manager opens a stream to the agent and sends one [`Request`]. For a move it relays the messages between two such streams.
 //!
@@ -23,9 +23,12 @@ mod tests;
 
 pub use error::VolumeError;
 pub use frozen::{FrozenContents, FrozenCopy, FrozenEntries, FrozenEntry, FrozenFiles};
-pub use messages::{CHUNK_BYTES, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request, STREAM_PATH, check_name};
+pub use messages::{
+    CHUNK_BYTES, DumpRequest, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request, RestoreRequest, STREAM_PATH, check_name,
+};
 pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory, import_staging_name, last_sent_attempt,
     measure_volume, unfinished_import,
 };
+pub use node::{ContainerMounts, ContainerState, FreezeJournal, run_freezer};
 pub use node::{last_exchange_attempt, replaced_volume_name, replaced_volume_origin};

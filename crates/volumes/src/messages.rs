@@ -10,6 +10,7 @@ use std::{
     collections::BTreeMap,
     io::{self, Read, Write},
     ops::Range,
+    time::Duration,
 };
 use swarm_types::deploy::{NodeSurvey, SurveyRequest};
 
@@ -43,11 +44,39 @@ pub enum Request {
     },
     Send(Pass),
     Receive(Pass),
-    /// Removes what a failed move has left on its target.
+    /// Removes what a failed move or restore has left on its target.
     Abort {
         volume: String,
         attempt: u64,
     },
+    /// Saves volumes and binds as they are at one instant. The node sends one `Transfer` for each name, in their order.
+    BackUp {
+        names: Vec<String>,
+        freeze_limit: Duration,
+    },
+    Dump(DumpRequest),
+    Restore(RestoreRequest),
+}
+
+/// Saves the output of a command in place of the files of a volume or a bind.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DumpRequest {
+    pub name: String,
+    /// The command runs in the container of this task.
+    pub task: String,
+    pub command: String,
+}
+
+/// Stages a snapshot, unless this attempt has done so.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    /// The name of a volume, or the path of a bind.
+    pub volume: String,
+    pub attempt: u64,
+    /// Whether the node keeps the present files under another name. Otherwise it refuses a destination with files.
+    pub sets_aside: bool,
+    /// The final request needs a destination without running users, and installs the files.
+    pub is_final: bool,
 }
 
 /// One pass of a move over the files of a volume.
@@ -96,6 +125,12 @@ pub enum Message {
     Install,
     /// The manager passes it to the other node of a move.
     Copy(CopyMessage),
+    /// The frozen copy makes progress.
+    Heartbeat,
+    /// The node has started `swarm-backup`, and the manager starts its peer.
+    Transfer,
+    /// Bytes between those two processes. An empty part ends its direction.
+    Relayed(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// The source sends all of these except the two responses.
@@ -195,6 +230,28 @@ impl<S: Read + Write> Channel for S {
         let mut bytes = vec![0; length];
         self.read_exact(&mut bytes).map_err(broken)?;
         Message::decode(&bytes)
+    }
+}
+
+/// Joins the two directions of a stream. A relay uses each in a thread of its own.
+pub(crate) struct Duplex<'a> {
+    pub(crate) input: &'a mut (dyn Read + Send),
+    pub(crate) output: &'a mut (dyn Write + Send),
+}
+
+impl Read for Duplex<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.input.read(buffer)
+    }
+}
+
+impl Write for Duplex<'_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.output.write(data)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.output.flush()
     }
 }
 

@@ -26,8 +26,8 @@ const SPARSE_REFUSAL: &str = "sparse entries are not supported; create the archi
 const INCREMENTAL_REFUSAL: &str = "incremental archives are not supported";
 static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
-/// Reads `input` to its end.
-pub(crate) fn read_archive(input: &mut impl Read, tree: &TreeBuilder<'_>) -> Result {
+/// Reads `input` to its end. Without a tree it only checks the archive.
+pub(crate) fn read_archive(input: &mut impl Read, tree: Option<&TreeBuilder<'_>>) -> Result {
     let mut records = pax::Records::new();
     let mut extension_bytes = 0_u64;
     while let Some(header) = read_header(input)? {
@@ -77,7 +77,7 @@ fn read_header(input: &mut impl Read) -> Result<Option<Header>> {
     if checksum == header.cksum().ok() { Ok(Some(header)) } else { Err(malformed()) }
 }
 
-fn add_entry(input: &mut impl Read, tree: &TreeBuilder<'_>, header: &Header, records: &pax::Records) -> Result {
+fn add_entry(input: &mut impl Read, tree: Option<&TreeBuilder<'_>>, header: &Header, records: &pax::Records) -> Result {
     let path = records.get("path").cloned().unwrap_or_else(|| header.path_bytes().into_owned());
     let link = records.get("linkpath").cloned().unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
     records
@@ -86,7 +86,7 @@ fn add_entry(input: &mut impl Read, tree: &TreeBuilder<'_>, header: &Header, rec
         .map_err(|error| error.at(records.get("GNU.sparse.name").unwrap_or(&path)))?;
     let device = || parse_device(header, records).ok_or_else(malformed);
     let kind = match header.entry_type() {
-        EntryType::Link => return tree.add_hard_link(&path, &link),
+        EntryType::Link => return tree.map_or(Ok(()), |tree| tree.add_hard_link(&path, &link)),
         // The V7 format has no type for a directory.
         EntryType::Regular if path.ends_with(b"/") => Kind::Directory,
         EntryType::Regular | EntryType::Continuous => Kind::File,
@@ -101,6 +101,7 @@ fn add_entry(input: &mut impl Read, tree: &TreeBuilder<'_>, header: &Header, rec
     };
     let (mut attributes, bytes) = parse_fields(header, records).ok_or_else(malformed)?;
     acl::add_acls(records, &mut attributes).map_err(|error| error.at(&path))?;
+    let Some(tree) = tree else { return if kind == Kind::File { skip_file(input, bytes) } else { Ok(()) } };
     tree.add(&Entry { path: path.into(), kind, attributes }, |path| write_file(input, path, bytes))
 }
 
@@ -151,6 +152,13 @@ fn write_file(input: &mut impl Read, path: &Path, bytes: u64) -> Result {
             require_space(path)?;
             file.write_all_at(&data, offset)?;
         }
+    }
+    read_bytes(input, padding_after(bytes)).map(drop)
+}
+
+fn skip_file(input: &mut impl Read, bytes: u64) -> Result {
+    for offset in (0..bytes).step_by(CHUNK_BYTES) {
+        read_bytes(input, (bytes - offset).min(CHUNK_BYTES as u64) as usize)?;
     }
     read_bytes(input, padding_after(bytes)).map(drop)
 }

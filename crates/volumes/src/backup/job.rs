@@ -64,6 +64,8 @@ pub enum Transfer {
     SaveTree { copy: FrozenCopy, labels: Labels },
     /// Saves the input of the process as the file `/NAME` in the snapshot.
     SaveStream { name: String, labels: Labels },
+    /// Only reports the snapshot.
+    Describe,
     /// Replaces the directory `root`, and does not sync it. A saved stream becomes the only file in it.
     RestoreTree { root: PathBuf },
     /// Makes a saved stream the output of the process.

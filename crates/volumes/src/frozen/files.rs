@@ -3,7 +3,7 @@
 use super::{
     contents::{CancelCheck, ContentStore, LARGE_FILE_BYTES_MIN, descriptor_path},
     manifest::ManifestReader,
-    pass::{CopyPass, SourceTree},
+    pass::{CopyPass, FileTotals, SourceTree},
     reader::FrozenCopy,
 };
 use crate::{
@@ -30,8 +30,7 @@ pub struct FrozenFiles {
     directory: PathBuf,
     manifest: File,
     contents: ContentStore,
-    files: u64,
-    bytes: u64,
+    totals: FileTotals,
 }
 
 impl FrozenFiles {
@@ -45,7 +44,8 @@ impl FrozenFiles {
     #[must_use]
     pub fn copy(&self) -> FrozenCopy {
         let manifest = descriptor_path(&self.manifest);
-        FrozenCopy { manifest, contents: descriptor_path(&self.contents.file), files: self.files, bytes: self.bytes }
+        let FileTotals { files, bytes, disk_bytes } = self.totals;
+        FrozenCopy { manifest, contents: descriptor_path(&self.contents.file), files, bytes, disk_bytes }
     }
 
     /// Uses the file system of the source. If that is read-only or has no unnamed files, it uses that of `fallback`.
@@ -57,7 +57,13 @@ impl FrozenFiles {
         let manifest = create_unnamed(directory)?;
         let contents = create_unnamed(directory)?;
         let has_reflinks = directory == nearby && rustix::fs::ioctl_ficlone(&contents, &manifest).is_ok();
-        Ok(Self { directory: directory.into(), source, manifest, contents: ContentStore::new(contents, has_reflinks), files: 0, bytes: 0 })
+        Ok(Self {
+            directory: directory.into(),
+            source,
+            manifest,
+            contents: ContentStore::new(contents, has_reflinks),
+            totals: FileTotals::default(),
+        })
     }
 
     /// Makes the copy equal to the source. The copy is useless after an error.
@@ -65,11 +71,10 @@ impl FrozenFiles {
         let previous = ManifestReader::open(&descriptor_path(&self.manifest))?;
         self.manifest = create_unnamed(&self.directory)?;
         let manifest = BufWriter::new(&self.manifest);
-        let mut pass = CopyPass { previous, manifest, contents: &mut self.contents, started_at, check, files: 0, bytes: 0 };
+        let mut pass = CopyPass { previous, manifest, contents: &mut self.contents, started_at, check, totals: FileTotals::default() };
         pass.copy_tree(&self.source)?;
         pass.manifest.flush()?;
-        self.files = pass.files;
-        self.bytes = pass.bytes;
+        self.totals = pass.totals;
         pass.contents.finish_pass()
     }
 

@@ -49,8 +49,14 @@ pub(super) struct CopyPass<'a> {
     pub(super) contents: &'a mut ContentStore,
     pub(super) started_at: SystemTime,
     pub(super) check: CancelCheck<'a>,
+    pub(super) totals: FileTotals,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct FileTotals {
     pub(super) files: u64,
     pub(super) bytes: u64,
+    pub(super) disk_bytes: u64,
 }
 
 impl CopyPass<'_> {
@@ -77,7 +83,7 @@ impl CopyPass<'_> {
                 && let Ok(status) = rustix::fs::statx(&directory, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)
                 && record.has_stamp(&stamp_of_status(&status))
             {
-                self.count_file(status.stx_size);
+                self.count_file(status.stx_size, status.stx_blocks, status.stx_nlink.into());
                 record.write(&mut self.manifest)?;
             } else if let Some(child) = ignore_not_found(parent.child(name)).map_err(|error| VolumeError::from(error).at(&path))? {
                 self.copy_entry(&path, &child, previous).map_err(|error| error.at(&path))?;
@@ -106,14 +112,15 @@ impl CopyPass<'_> {
             let previous = previous.map(|record| record.describe()).transpose()?.map(|previous| previous.allocation);
             description.bytes = metadata.len();
             description.allocation = self.contents.store_file(&file, metadata.len(), previous, self.check)?;
-            self.count_file(metadata.len());
+            self.count_file(metadata.len(), metadata.blocks(), metadata.nlink());
         }
         Record::new(&description, stamp).write(&mut self.manifest)
     }
 
-    fn count_file(&mut self, bytes: u64) {
-        self.files += 1;
-        self.bytes += bytes;
+    fn count_file(&mut self, bytes: u64, sectors: u64, links: u64) {
+        self.totals.files += 1;
+        self.totals.bytes += bytes;
+        self.totals.disk_bytes += bytes.min(sectors * 512) / links.max(1);
     }
 }
 

@@ -20,6 +20,8 @@ pub struct FrozenCopy {
     /// The number of regular files. Each hard link counts.
     pub files: u64,
     pub bytes: u64,
+    /// Counts no hole, and the data of hard links once.
+    pub(crate) disk_bytes: u64,
 }
 
 impl FrozenCopy {

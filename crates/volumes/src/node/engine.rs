@@ -5,7 +5,7 @@ use crate::{
     messages::Labels,
 };
 use serde::Deserialize;
-use std::{fs, path::PathBuf};
+use std::{fs, io::Read, path::PathBuf, process::Command, time::Duration};
 use swarm_files::ignore_not_found;
 use swarm_types::deploy::{ComposeMount, SurveyRequest};
 
@@ -22,6 +22,18 @@ pub trait Engine: Send + Sync {
     fn list_compose_mounts(&self, request: &SurveyRequest) -> Result<Vec<ComposeMount>>;
     /// Fails if the container runs.
     fn remove_container(&self, id: &str) -> Result;
+    /// Covers all containers, including stopped ones.
+    fn list_mounts(&self, time_limit: Duration) -> Result<Vec<ContainerMounts>>;
+    /// Pauses all at the same time. Any of them may be paused after an error.
+    fn pause_containers(&self, ids: &[String], time_limit: Duration) -> Result;
+    /// Succeeds for a container that is gone or not paused.
+    fn unpause_containers(&self, ids: &[String]) -> Result;
+    /// Returns the standard output of a shell command. A read fails in place of its end unless the command exits with 0.
+    fn run_in_task(&self, task: &str, command: &str) -> Result<Box<dyn Read + '_>>;
+    /// Returns the command of a process that calls `run_freezer` with this engine.
+    fn freezer_command(&self) -> Command;
+    /// Fails if the paths of the engine are not those of this process.
+    fn require_local(&self) -> Result;
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -41,6 +53,24 @@ pub struct Container {
     pub name: String,
     pub is_task: bool,
     pub is_running: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerMounts {
+    pub id: String,
+    pub name: String,
+    pub state: ContainerState,
+    /// The names of the volumes and the paths of the host that it can write.
+    pub writable: Vec<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ContainerState {
+    Stopped,
+    /// It runs, and has yet to pass its first health check.
+    Starting,
+    Running,
+    Paused,
 }
 
 impl EngineVolume {
@@ -84,4 +114,10 @@ pub(super) fn check_users(engine: &dyn Engine, volume: &str, may_tasks_run: bool
 pub(super) fn remove_unused(engine: &dyn Engine, volume: &str) -> Result {
     check_users(engine, volume, false)?.iter().try_for_each(|task| engine.remove_container(&task.id))?;
     engine.remove_volume(volume)
+}
+
+/// A stopped container finds the files that the volume has at its next start.
+pub(super) fn require_stopped_users(engine: &dyn Engine, volume: &str) -> Result {
+    let running = engine.list_users(volume)?.into_iter().find(|user| user.is_running);
+    running.map_or(Ok(()), |user| Err(refused(format!("container {} uses volume {volume}", user.name))))
 }

@@ -4,7 +4,7 @@
 //! The fingerprint in the receipt identifies the new ones.
 
 use super::{
-    engine::{Engine, EngineVolume, check_users, find_plain, require_volume},
+    engine::{Engine, EngineVolume, find_plain, require_stopped_users, require_volume},
     receipt::Receipt,
     staging::{Staging, sync_volume},
 };
@@ -45,6 +45,7 @@ pub(super) fn install(engine: &dyn Engine, staging: &Staging, volume: &EngineVol
 
 /// Keeps both volumes if a process has changed the new files.
 pub(super) fn undo(engine: &dyn Engine, volume: &EngineVolume, receipt: &Receipt) -> Result {
+    receipt.former_marker.map_or(Ok(()), |marker| marker.write(&volume.mountpoint))?;
     if receipt.matches(volume)? {
         let replaced = engine.create_volume(&replaced_volume_name(&volume.name, receipt.attempt), &volume.labels())?.require_plain()?;
         exchange_files(engine, volume, &replaced)?;
@@ -66,8 +67,8 @@ pub(super) fn remove_needless(engine: &dyn Engine, volume: &EngineVolume, attemp
 }
 
 fn exchange_files(engine: &dyn Engine, volume: &EngineVolume, replaced: &EngineVolume) -> Result {
-    check_users(engine, &volume.name, false)?;
-    check_users(engine, &replaced.name, false)?;
+    require_stopped_users(engine, &volume.name)?;
+    require_stopped_users(engine, &replaced.name)?;
     renameat_with(CWD, &volume.mountpoint, CWD, &replaced.mountpoint, RenameFlags::EXCHANGE)
         .map_err(|error| refused(format!("could not exchange the files of the volumes {} and {}: {error}", volume.name, replaced.name)))
 }

@@ -1,6 +1,9 @@
 //! Tells a recorded volume from a later one with its name. The marker is beside the data, so the engine removes it with the volume.
 
-use super::{engine::EngineVolume, receipt::last_sent_attempt};
+use super::{
+    engine::EngineVolume,
+    receipt::{FormerMarker, last_sent_attempt},
+};
 use crate::error::Result;
 use serde::{Deserialize, Serialize};
 use std::{fs, io, path::Path, sync::Mutex};
@@ -23,6 +26,20 @@ impl CopyMarker {
         replace_file(&mountpoint.with_file_name(FILE_NAME), &bytes, FileMode::Private, Durability::Synced)?;
         // The engine does not sync the name of a new volume.
         mountpoint.ancestors().nth(2).map_or(Ok(()), sync_dir)
+    }
+}
+
+impl FormerMarker {
+    pub(super) fn read(mountpoint: &Path) -> Result<Self> {
+        let marker = VolumeDirectory::read(mountpoint)?.and_then(|directory| directory.marker);
+        Ok(marker.map_or(Self::Absent, |CopyMarker { superseded_at_ms }| Self::Present { superseded_at_ms }))
+    }
+
+    pub(super) fn write(self, mountpoint: &Path) -> io::Result<()> {
+        match self {
+            Self::Absent => swarm_files::remove_if_exists(&mountpoint.with_file_name(FILE_NAME)),
+            Self::Present { superseded_at_ms } => CopyMarker { superseded_at_ms }.write(mountpoint),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Serves the request of one stream.
 
+mod backups;
 mod engine;
 mod exchange;
 mod identity;
@@ -9,7 +10,8 @@ mod receipt;
 mod staging;
 mod survey;
 
-pub use engine::{Container, Engine, EngineVolume};
+pub use backups::{FreezeJournal, run_freezer};
+pub use engine::{Container, ContainerMounts, ContainerState, Engine, EngineVolume};
 pub use exchange::{last_exchange_attempt, replaced_volume_name, replaced_volume_origin};
 pub use identity::{CopyMarker, VolumeDirectory};
 pub use list::measure_volume;
@@ -19,7 +21,7 @@ pub use staging::{LABEL_DESTINATION, import_staging_name, unfinished_import};
 use crate::{
     archive::{ArchiveStream, read_archive, write_archive},
     error::{Result, VolumeError, refused},
-    messages::{Channel, Labels, Message, Pass, Request, check_name},
+    messages::{Channel, Duplex, Labels, Message, Pass, Request, RestoreRequest, check_name},
     tree::{Fingerprint, TreeBuilder},
 };
 use engine::{check_users, find_plain, remove_unused, require_volume};
@@ -30,6 +32,7 @@ use std::{
     sync::{Condvar, Mutex},
     time::{Duration, SystemTime},
 };
+use swarm_types::claims::is_bind_path;
 
 /// Longer than a node needs to notice that the manager of the previous operation is gone.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,8 +51,8 @@ impl NodeVolumes {
     }
 
     /// Reads a request, runs it, and sends its outcome. The returned error is for the log.
-    pub fn serve(&self, mut stream: impl Read + Write, now: SystemTime) -> Result {
-        let channel: &mut dyn Channel = &mut stream;
+    pub fn serve(&self, mut input: impl Read + Send, mut output: impl Write + Send, now: SystemTime) -> Result {
+        let channel = &mut Duplex { input: &mut input, output: &mut output };
         let request = match channel.receive() {
             Ok(Message::Request(request)) => request,
             other => return report(channel, other.and(Err(VolumeError::unexpected_message()))),
@@ -81,7 +84,7 @@ impl NodeVolumes {
         outcomes.into_iter().collect()
     }
 
-    fn run(&self, channel: &mut dyn Channel, request: &Request, now: SystemTime) -> Result {
+    fn run(&self, channel: &mut Duplex<'_>, request: &Request, now: SystemTime) -> Result {
         let engine = &*self.engine;
         match request {
             Request::List { filters, with_sizes } => channel.send(Message::Volumes(list::list_volumes(engine, filters, *with_sizes)?)),
@@ -91,17 +94,24 @@ impl NodeVolumes {
             Request::Import { volume, labels } => import(engine, channel, volume, labels),
             Request::Send(pass) => moves::send(engine, channel, pass, now),
             Request::Receive(pass) => moves::receive(engine, channel, pass),
-            Request::Abort { volume, attempt } => moves::abort(engine, volume, *attempt),
+            Request::Abort { volume, attempt } => backups::abort(engine, volume, *attempt),
+            Request::BackUp { names, freeze_limit } => backups::back_up(engine, channel, names, *freeze_limit),
+            Request::Dump(request) => backups::save_dump(engine, channel, request),
+            Request::Restore(request) => backups::restore(engine, request, &mut |tree| backups::download(channel, &request.volume, tree)),
         }
     }
 
     fn lock_for<'a>(&'a self, request: &'a Request) -> Result<Option<VolumeLock<'a>>> {
         match request {
-            Request::List { .. } | Request::Survey(_) => Ok(None),
+            Request::List { .. } | Request::Survey(_) | Request::BackUp { .. } | Request::Dump(_) => Ok(None),
+            Request::Restore(RestoreRequest { volume, .. }) | Request::Abort { volume, .. } if is_bind_path(volume) => {
+                self.lock(volume, LOCK_TIMEOUT).map(Some)
+            }
             Request::Export { volume } => check_name(volume).map(|()| None),
             Request::Remove { volume }
             | Request::Import { volume, .. }
             | Request::Abort { volume, .. }
+            | Request::Restore(RestoreRequest { volume, .. })
             | Request::Send(Pass { volume, .. })
             | Request::Receive(Pass { volume, .. }) => check_name(volume).and_then(|()| self.lock(volume, LOCK_TIMEOUT)).map(Some),
         }
@@ -155,7 +165,7 @@ fn import(engine: &dyn Engine, channel: &mut dyn Channel, name: &str, labels: &L
     require_vacant()?;
     let staging = Staging::ensure(engine, name, IMPORT_ATTEMPT)?;
     channel.send(Message::Accepted { is_in_use: false })?;
-    read_archive(&mut ArchiveStream::new(channel), &TreeBuilder::create(&staging.tree)?)?;
+    read_archive(&mut ArchiveStream::new(channel), Some(&TreeBuilder::create(&staging.tree)?))?;
     staging.sync()?;
     require_vacant()?;
     channel.send(Message::Staged)?;

@@ -28,7 +28,7 @@ pub(super) fn send(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass, 
     channel.send_copy(CopyMessage::Begin(volume.labels()))?;
     let fingerprint = send_files(channel, &volume.mountpoint, pass, now)?;
     if pass.is_final {
-        let receipt = Receipt { attempt: pass.attempt, received_from: None, fingerprint, sets_aside: false };
+        let receipt = Receipt { attempt: pass.attempt, received_from: None, fingerprint, sets_aside: false, former_marker: None };
         require_unchanged(&receipt)?;
         check_users(engine, &pass.volume, false)?;
         match receipt.write(&volume) {
@@ -57,7 +57,13 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
         return Ok(());
     }
     let received_from = Some(pass.source_node.clone());
-    let receipt = Receipt { attempt: pass.attempt, received_from, fingerprint: Fingerprint::of(&staging.tree)?, sets_aside: false };
+    let receipt = Receipt {
+        attempt: pass.attempt,
+        received_from,
+        fingerprint: Fingerprint::of(&staging.tree)?,
+        sets_aside: false,
+        former_marker: None,
+    };
     match check_destination(engine, pass, &labels)? {
         Destination::Outdated(volume) => staging.take_files_of(&volume)?,
         Destination::Used(volume) => return exchange::install(engine, &staging, &volume, &Receipt { sets_aside: true, ..receipt }),

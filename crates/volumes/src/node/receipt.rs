@@ -17,6 +17,15 @@ pub(super) struct Receipt {
     /// Whether the target has used `exchange.rs`.
     #[serde(default)]
     pub(super) sets_aside: bool,
+    /// A restore renews the marker, and its abort brings this one back.
+    #[serde(default)]
+    pub(super) former_marker: Option<FormerMarker>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum FormerMarker {
+    Absent,
+    Present { superseded_at_ms: u64 },
 }
 
 /// Returns the attempt of the volume's last move, if this node was its source. That move may have failed after its final pass.

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-const NAME: &str = "data";
+pub(crate) const NAME: &str = "data";
 /// The ACL has a mask, so a new file in the directory would inherit it.
 const XATTRS: [(&str, &str, &[u8]); 3] = [
     ("numbers", "user.a=b", b"1\n\0"),
@@ -24,10 +24,23 @@ const XATTRS: [(&str, &str, &[u8]); 3] = [
     ("dir", "system.posix_acl_default", b"\x02\0\0\0\x01\0\x07\0\0\0\0\0\x04\0\x05\0\0\0\0\0\x10\0\x05\0\0\0\0\0\x20\0\0\0\0\0\0\0"),
 ];
 
-struct FakeEngine {
-    root: tempfile::TempDir,
+pub(crate) struct FakeEngine {
+    pub(crate) root: tempfile::TempDir,
     volumes: Mutex<BTreeMap<String, EngineVolume>>,
     users: Mutex<Vec<Container>>,
+    pub(crate) containers: Mutex<Vec<ContainerMounts>>,
+}
+
+impl FakeEngine {
+    fn set_state(&self, ids: &[String], state: ContainerState) -> Result {
+        self.containers
+            .lock()
+            .unwrap()
+            .iter_mut()
+            .filter(|container| ids.contains(&container.id))
+            .for_each(|container| container.state = state);
+        Ok(())
+    }
 }
 
 impl Engine for Arc<FakeEngine> {
@@ -64,29 +77,58 @@ impl Engine for Arc<FakeEngine> {
         self.users.lock().unwrap().retain(|user| user.id != id);
         Ok(())
     }
+
+    fn list_mounts(&self, _: Duration) -> Result<Vec<ContainerMounts>> {
+        Ok(self.containers.lock().unwrap().clone())
+    }
+
+    fn pause_containers(&self, ids: &[String], _: Duration) -> Result {
+        self.set_state(ids, ContainerState::Paused)
+    }
+
+    fn unpause_containers(&self, ids: &[String]) -> Result {
+        self.set_state(ids, ContainerState::Running)
+    }
+
+    fn run_in_task(&self, task: &str, _: &str) -> Result<Box<dyn std::io::Read + '_>> {
+        Err(VolumeError::Interrupted(format!("task {task} does not run")))
+    }
+
+    fn freezer_command(&self) -> Command {
+        Command::new("false")
+    }
+
+    fn require_local(&self) -> Result {
+        Ok(())
+    }
 }
 
-struct Node {
-    engine: Arc<FakeEngine>,
+pub(crate) struct Node {
+    pub(crate) engine: Arc<FakeEngine>,
     volumes: NodeVolumes,
     now: SystemTime,
 }
 
 impl Node {
     /// Its clock is ahead, so no file counts as recently changed.
-    fn new() -> Self {
-        let engine = Arc::new(FakeEngine { root: tempfile::tempdir().unwrap(), volumes: Mutex::default(), users: Mutex::default() });
+    pub(crate) fn new() -> Self {
+        let engine = Arc::new(FakeEngine {
+            root: tempfile::tempdir().unwrap(),
+            volumes: Mutex::default(),
+            users: Mutex::default(),
+            containers: Mutex::default(),
+        });
         Self { volumes: NodeVolumes::new(engine.clone()), engine, now: SystemTime::now() + Duration::from_secs(3600) }
     }
 
-    fn with_files(script: &str) -> Self {
+    pub(crate) fn with_files(script: &str) -> Self {
         let node = Self::new();
         node.engine.create_volume(NAME, &[("stack".into(), "shop".into())].into()).unwrap();
         node.shell(script);
         node
     }
 
-    fn with_every_kind_of_file() -> Self {
+    pub(crate) fn with_every_kind_of_file() -> Self {
         let node = Self::with_files(
             r#"long=$(printf %0120d 1); mkdir -p dir/empty $long; echo a >dir/a; ln dir/a hard; echo b >$long/$long; ln -s $long/$long far
             ln -s /etc outside; ln -s nothing dangling; mkfifo pipe; : >empty; echo c >"$(printf 'caf\351\nx')"; seq 50000 >numbers
@@ -101,21 +143,21 @@ impl Node {
         node
     }
 
-    fn data(&self) -> PathBuf {
+    pub(crate) fn data(&self) -> PathBuf {
         self.engine.root.path().join(NAME).join("_data")
     }
 
-    fn shell(&self, script: &str) -> Vec<u8> {
+    pub(crate) fn shell(&self, script: &str) -> Vec<u8> {
         let output = Command::new("sh").args(["-ec", script]).current_dir(self.data()).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     }
 
-    fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.engine.volumes.lock().unwrap().keys().cloned().collect()
     }
 
-    fn set_user(&self, is_task: bool, is_running: bool) {
+    pub(crate) fn set_user(&self, is_task: bool, is_running: bool) {
         *self.engine.users.lock().unwrap() = vec![Container { id: "1".into(), name: "db".into(), is_task, is_running }];
     }
 
@@ -123,7 +165,7 @@ impl Node {
     fn call(&self, request: Request, manager: impl FnOnce(&UnixStream)) -> Result {
         thread::scope(|scope| {
             let (mut near, far) = UnixStream::pair().unwrap();
-            let node = scope.spawn(|| self.volumes.serve(far, self.now));
+            let node = scope.spawn(move || self.volumes.serve(&far, &far, self.now));
             near.send(Message::Request(request)).unwrap();
             manager(&near);
             near.shutdown(std::net::Shutdown::Write).unwrap();
@@ -133,7 +175,7 @@ impl Node {
     }
 
     /// Shares no code with the copy.
-    fn files(&self) -> Vec<String> {
+    pub(crate) fn files(&self) -> Vec<String> {
         let list = self.shell("find . -exec stat -c '%N %f %u %g %h %t %T %y' {} +; find . -type f -exec cksum {} +");
         let mut lines: Vec<_> = list.split(|byte| *byte == b'\n').map(|line| line.escape_ascii().to_string()).collect();
         lines.sort();
@@ -147,7 +189,7 @@ impl Node {
 }
 
 #[track_caller]
-fn assert_refused<T: std::fmt::Debug>(result: Result<T>, text: &str) {
+pub(crate) fn assert_refused<T: std::fmt::Debug>(result: Result<T>, text: &str) {
     assert!(matches!(&result, Err(VolumeError::Refused(reason)) if reason.contains(text)), "{result:?}");
 }
 

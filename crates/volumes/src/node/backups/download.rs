@@ -1,0 +1,68 @@
+//! Writes the snapshot that the manager serves to a path.
+
+use super::{
+    contents::SnapshotContents,
+    relay::{run_transfer, wait_for_snapshot},
+};
+use crate::{
+    archive::read_archive,
+    backup::{BackupProcess, Transfer},
+    error::{Result, VolumeError, refused},
+    messages::{Duplex, Labels},
+    tree::{TreeBuilder, usable_bytes},
+};
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::{PermissionsExt as _, chown},
+    path::Path,
+    thread,
+};
+
+/// What a restore must know besides the files.
+pub(crate) struct RestoredTree {
+    pub(super) labels: Labels,
+    /// Whether the only entry is the source of a bind.
+    pub(super) is_file: bool,
+}
+
+/// Replaces the directory `root`. `destination` is the name that the files will get.
+pub(crate) fn download(stream: &mut Duplex<'_>, destination: &str, root: &Path) -> Result<RestoredTree> {
+    let mut snapshot = run_transfer(stream, Transfer::Describe, wait_for_snapshot)?;
+    let contents = SnapshotContents::take_from(&mut snapshot.labels)?;
+    if matches!(&contents, SnapshotContents::Dump { source } if source == destination) {
+        return Err(refused(format!(
+            "the backup is a dump, on which no task can start; run \"swarm volume restore --as NAME {destination}\", and load its file \"dump\""
+        )));
+    }
+    let tree = TreeBuilder::create(root)?;
+    let usable = usable_bytes(root)?;
+    let needed = match contents {
+        SnapshotContents::Directory { disk_bytes } | SnapshotContents::File { disk_bytes } => disk_bytes,
+        SnapshotContents::Archive { .. } | SnapshotContents::Dump { .. } => snapshot.bytes,
+    };
+    if needed > usable {
+        return Err(refused(format!("the backup has {} MB, and the disk can spare {} MB", needed.div_ceil(1_000_000), usable / 1_000_000)));
+    }
+    if let SnapshotContents::Archive { uid, gid, mode } = contents {
+        chown(root, Some(uid), Some(gid))?;
+        fs::set_permissions(root, Permissions::from_mode(mode))?;
+        run_transfer(stream, Transfer::RestoreStream, |process| unpack_archive(process, &tree))?;
+    } else {
+        run_transfer(stream, Transfer::RestoreTree { root: root.into() }, wait_for_snapshot)?;
+    }
+    Ok(RestoredTree { labels: snapshot.labels, is_file: matches!(contents, SnapshotContents::File { .. }) })
+}
+
+/// The failure of one side fails the other, so this returns the earlier error.
+fn unpack_archive(process: BackupProcess, tree: &TreeBuilder<'_>) -> Result {
+    let (mut archive, mut output) = io::pipe()?;
+    thread::scope(|scope| {
+        let unpacking = scope.spawn(move || read_archive(&mut archive, Some(tree)));
+        let restored = process.wait(&mut output, &mut |_| {}).map(drop);
+        drop(output);
+        let unpacked = unpacking.join().expect("an archive causes no panic");
+        let is_pipe_broken = restored == Err(VolumeError::from(rustix::io::Errno::PIPE));
+        if is_pipe_broken { unpacked.and(restored) } else { restored.and(unpacked) }
+    })
+}

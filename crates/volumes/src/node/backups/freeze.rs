@@ -1,0 +1,141 @@
+//! Copies volumes and binds as they are at one instant: first while their writers run, and then the changes while they are paused.
+
+use super::{
+    journal::{FreezeJournal, LockedJournal},
+    source::{DataPath, ENGINE_TIMEOUT},
+};
+use crate::{
+    error::{Result, VolumeError, refused},
+    frozen::{FrozenFiles, check_space},
+    node::engine::{ContainerMounts, ContainerState, Engine},
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    path::Path,
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant, SystemTime},
+};
+
+/// A longer first pass is repeated, because many files have changed meanwhile.
+const SHORT_PASS: Duration = Duration::from_secs(10);
+/// A freeze is repeated if a container starts, stops or resumes during it.
+const FREEZES_MAX: usize = 3;
+/// A pause ends the start period of a health check, whose failures would then count. So the freeze waits this long for a start.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct FreezeOrder {
+    pub(super) locations: Vec<DataPath>,
+    pub(super) limit: Duration,
+}
+
+pub(super) struct Freeze<'a> {
+    pub(super) engine: &'a dyn Engine,
+    pub(super) state_dir: &'a Path,
+    pub(super) order: &'a FreezeOrder,
+    /// Is called for each step, and fails when the copy is no longer needed.
+    pub(super) check: &'a (dyn Fn() -> Result + Sync),
+}
+
+impl Freeze<'_> {
+    pub(super) fn copy_all(&self) -> Result<Vec<FrozenFiles>> {
+        let copies = self.order.locations.iter().map(|location| FrozenFiles::create(location.tree(), self.state_dir));
+        let mut copies = copies.collect::<Result<Vec<_>>>()?;
+        thread::scope(|scope| scope.spawn(|| self.copy_while_running(&mut copies)).join()).expect("a pass does not panic")?;
+        let mut outcome = Ok(());
+        for _ in 0..FREEZES_MAX {
+            let (journal, writers) = self.wait_for_started_writers()?;
+            outcome = self.copy_while_paused(journal, writers, &mut copies);
+            if !matches!(outcome, Err(VolumeError::Interrupted(_))) {
+                break;
+            }
+        }
+        outcome.map(|()| copies)
+    }
+
+    /// Has a thread of its own, because the clients wait for the last pass, which therefore keeps the normal priority.
+    fn copy_while_running(&self, copies: &mut [FrozenFiles]) -> Result {
+        lower_thread_priority()?;
+        check_space(copies, self.check)?;
+        let started_at = Instant::now();
+        run_passes(copies, self.check)?;
+        if started_at.elapsed() > SHORT_PASS { run_passes(copies, self.check) } else { Ok(()) }
+    }
+
+    fn wait_for_started_writers(&self) -> Result<(LockedJournal, Vec<ContainerMounts>)> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            let journal = FreezeJournal::new(self.state_dir).lock(self.engine, POLL_INTERVAL)?;
+            (self.check)()?;
+            let writers = self.list_writers(ENGINE_TIMEOUT)?;
+            let Some(starting) = writers.iter().find(|writer| writer.state == ContainerState::Starting) else {
+                return Ok((journal, writers));
+            };
+            if Instant::now() > deadline {
+                return Err(VolumeError::Interrupted(format!("container {} has not passed its first health check", starting.name)));
+            }
+            drop(journal);
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// The pass has a thread of its own, so that the freeze ends in time while a read hangs.
+    fn copy_while_paused(&self, journal: LockedJournal, mut writers: Vec<ContainerMounts>, copies: &mut [FrozenFiles]) -> Result {
+        let mut running = Vec::new();
+        for writer in writers.iter_mut().filter(|writer| writer.state == ContainerState::Running) {
+            writer.state = ContainerState::Paused;
+            running.push(writer.id.clone());
+        }
+        if running.is_empty() {
+            drop(journal);
+            return run_passes(copies, self.check).and_then(|()| self.require_unchanged(&writers, ENGINE_TIMEOUT));
+        }
+        let limit = self.order.limit;
+        let deadline = Instant::now() + limit;
+        let time_left = || deadline.saturating_duration_since(Instant::now());
+        let overrun =
+            || refused(format!("the copy needs a pause of more than {limit:?}; raise swarm.backup.max-freeze, or name a dump command"));
+        let check = || if time_left().is_zero() { Err(overrun()) } else { (self.check)() };
+        let (outcome_tx, outcome_rx) = mpsc::sync_channel(1);
+        let outcome = thread::scope(|scope| {
+            journal.while_paused(self.engine, &running, limit, || {
+                scope.spawn(move || outcome_tx.send(run_passes(copies, &check)));
+                outcome_rx.recv_timeout(time_left()).map_err(|_| overrun())??;
+                self.require_unchanged(&writers, time_left())
+            })
+        });
+        outcome.map_err(|error| if time_left().is_zero() { overrun() } else { error })
+    }
+
+    /// The removal of a stopped container changes no file.
+    fn require_unchanged(&self, expected: &[ContainerMounts], time_limit: Duration) -> Result {
+        let observed = self.list_writers(time_limit)?;
+        let is_in =
+            |list: &[ContainerMounts], writer: &ContainerMounts| list.iter().any(|it| it.id == writer.id && it.state == writer.state);
+        let resumed = expected.iter().find(|writer| writer.state == ContainerState::Paused && !is_in(&observed, writer));
+        match resumed.or_else(|| observed.iter().find(|writer| !is_in(expected, writer))) {
+            Some(writer) => Err(VolumeError::Interrupted(format!("container {} started or stopped during the copy", writer.name))),
+            None => Ok(()),
+        }
+    }
+
+    fn list_writers(&self, time_limit: Duration) -> Result<Vec<ContainerMounts>> {
+        let mut containers = self.engine.list_mounts(time_limit)?;
+        containers.retain(|container| self.order.locations.iter().any(|location| location.is_writable_by(container)));
+        Ok(containers)
+    }
+}
+
+fn run_passes(copies: &mut [FrozenFiles], check: &dyn Fn() -> Result) -> Result {
+    copies.iter_mut().try_for_each(|copy| copy.run_pass(SystemTime::now(), check))
+}
+
+/// The priority of the thread's disk requests follows its nice value.
+fn lower_thread_priority() -> Result {
+    const NICE: libc::c_int = 10;
+    // SAFETY: the calls take no pointer. On Linux they concern only the calling thread.
+    let status = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE.max(libc::getpriority(libc::PRIO_PROCESS, 0))) };
+    if status == 0 { Ok(()) } else { Err(std::io::Error::last_os_error().into()) }
+}

@@ -1,0 +1,28 @@
+//! The node's part of a backup and of a restore. The program `swarm-backup` reads and writes the repository.
+//!
+//! Invariants:
+//! - A snapshot has the files of one instant, or the whole output of a command that has succeeded.
+//! - Only `journal.rs` pauses a container, and it records the container first. So the freeze ends after any crash.
+//! - A restore deletes only files that it has written itself.
+
+mod contents;
+mod download;
+mod dump;
+mod freeze;
+mod freezer;
+mod journal;
+mod relay;
+mod restore;
+mod restore_path;
+mod save;
+mod source;
+
+#[cfg(test)]
+mod tests;
+
+pub(super) use download::download;
+pub(super) use dump::save_dump;
+pub use freezer::run_freezer;
+pub use journal::FreezeJournal;
+pub(super) use restore::{abort, restore};
+pub(super) use save::back_up;

@@ -1,0 +1,123 @@
+//! Stages a snapshot, and installs it in a volume as the final pass of a move does.
+
+use super::{
+    download::RestoredTree,
+    restore_path::PathRestore,
+    source::{DataPath, bound_path},
+};
+use crate::{
+    error::{Result, refused},
+    messages::{Labels, RestoreRequest},
+    node::{
+        engine::{Engine, EngineVolume, find_plain, require_stopped_users},
+        exchange,
+        identity::CopyMarker,
+        moves,
+        receipt::{FormerMarker, Receipt},
+        staging::{Staging, sync_volume},
+    },
+    tree::Fingerprint,
+};
+use serde::{Deserialize, Serialize};
+use std::{fs, path::Path};
+use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
+use swarm_types::claims::is_bind_path;
+
+/// Takes the place of the source node in a receipt.
+const ORIGIN: &str = "backup";
+
+/// Proves that the tree beside it is complete and synced.
+#[derive(Serialize, Deserialize)]
+struct StagedSnapshot {
+    labels: Labels,
+    fingerprint: Fingerprint,
+}
+
+/// Calls `download` with the directory for the files, unless this attempt has them.
+pub(crate) fn restore(engine: &dyn Engine, request: &RestoreRequest, download: &mut dyn FnMut(&Path) -> Result<RestoredTree>) -> Result {
+    engine.require_local()?;
+    let RestoreRequest { volume: name, attempt, .. } = request;
+    if is_host_path(engine, name)?
+        && let Some(location) = DataPath::find(engine, name)?
+    {
+        return PathRestore::new(engine, location, *attempt)?.run(request, download);
+    }
+    if let Some(volume) = find_installed(engine, request)? {
+        return finish(engine, &volume, *attempt);
+    }
+    check_destination(engine, request)?;
+    let staging = Staging::ensure(engine, name, *attempt)?;
+    let staged = ensure_staged(&staging, download)?;
+    if !request.is_final {
+        return Ok(());
+    }
+    let received_from = Some(ORIGIN.to_owned());
+    let receipt = Receipt { attempt: *attempt, received_from, fingerprint: staged.fingerprint, sets_aside: false, former_marker: None };
+    let Some(volume) = check_destination(engine, request)? else {
+        staging.install(engine, name, &staged.labels, |volume| Ok(receipt.write(volume)?))?;
+        return engine.remove_volume(&Staging::name(name, *attempt));
+    };
+    let interrupted = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == *attempt).and_then(|receipt| receipt.former_marker);
+    let former_marker = Some(interrupted.unwrap_or(FormerMarker::read(&volume.mountpoint)?));
+    // The new receipt replaces that of a move, which may be the only marker.
+    former_marker.map_or(Ok(()), |marker| marker.write(&volume.mountpoint))?;
+    exchange::install(engine, &staging, &volume, &Receipt { sets_aside: true, former_marker, ..receipt })?;
+    finish(engine, &volume, *attempt)
+}
+
+/// Undoes a restore or a move.
+pub(crate) fn abort(engine: &dyn Engine, name: &str, attempt: u64) -> Result {
+    match is_host_path(engine, name)? {
+        true => DataPath::find(engine, name)?.map_or(Ok(()), |location| PathRestore::new(engine, location, attempt)?.abort()),
+        false => moves::abort(engine, name, attempt),
+    }
+}
+
+fn is_host_path(engine: &dyn Engine, name: &str) -> Result<bool> {
+    Ok(is_bind_path(name) || engine.inspect_volume(name)?.is_some_and(|volume| bound_path(&volume).is_some()))
+}
+
+fn find_installed(engine: &dyn Engine, request: &RestoreRequest) -> Result<Option<EngineVolume>> {
+    let Some(volume) = find_plain(engine, &request.volume)? else { return Ok(None) };
+    match Receipt::read(&volume)? {
+        Some(receipt) if receipt.attempt > request.attempt => Err(refused(format!("a later move has copied volume {}", volume.name))),
+        Some(receipt) if receipt.attempt == request.attempt && receipt.matches(&volume)? => Ok(Some(volume)),
+        _ => Ok(None),
+    }
+}
+
+fn check_destination(engine: &dyn Engine, request: &RestoreRequest) -> Result<Option<EngineVolume>> {
+    let Some(volume) = find_plain(engine, &request.volume)? else { return Ok(None) };
+    if !request.sets_aside && !volume.is_empty()? {
+        return Err(refused(format!("volume {} is not empty", volume.name)));
+    }
+    if request.is_final {
+        require_stopped_users(engine, &volume.name)?;
+    }
+    Ok(Some(volume))
+}
+
+/// A crash during the installation may have taken the tree away.
+fn ensure_staged(staging: &Staging, download: &mut dyn FnMut(&Path) -> Result<RestoredTree>) -> Result<StagedSnapshot> {
+    let record = staging.root.join("snapshot");
+    let staged = ignore_not_found(fs::read(&record))?.and_then(|bytes| rmp_serde::from_slice::<StagedSnapshot>(&bytes).ok());
+    if let Some(staged) = staged
+        && staging.tree.try_exists()?
+        && Fingerprint::of(&staging.tree)? == staged.fingerprint
+    {
+        return Ok(staged);
+    }
+    let labels = download(&staging.tree)?.labels;
+    staging.sync()?;
+    let staged = StagedSnapshot { labels, fingerprint: Fingerprint::of(&staging.tree)? };
+    replace_file(&record, &rmp_serde::to_vec_named(&staged).expect("a record is plain data"), FileMode::Private, Durability::Synced)?;
+    Ok(staged)
+}
+
+/// The volume may have counted as lost or as superseded.
+fn finish(engine: &dyn Engine, volume: &EngineVolume, attempt: u64) -> Result {
+    sync_volume(volume)?;
+    exchange::remove_needless(engine, volume, attempt)?;
+    CopyMarker::default().write(&volume.mountpoint)?;
+    engine.remove_volume(&Staging::name(&volume.name, attempt))
+}

@@ -1,0 +1,34 @@
+//! Saves the frozen copies of a group of volumes and binds. The uploads begin after the thaw.
+
+use super::{
+    contents::SnapshotContents,
+    freeze::FreezeOrder,
+    freezer::FreezerProcess,
+    relay::{run_transfer, wait_for_snapshot},
+    source::DataPath,
+};
+use crate::{
+    backup::Transfer,
+    error::{Result, VolumeError},
+    messages::Duplex,
+    node::engine::Engine,
+};
+use std::time::Duration;
+
+pub(crate) fn back_up(engine: &dyn Engine, stream: &mut Duplex<'_>, names: &[String], freeze_limit: Duration) -> Result {
+    let locate_all = || names.iter().map(|name| DataPath::require(engine, name)).collect::<Result<Vec<_>>>();
+    let order = FreezeOrder { locations: locate_all()?, limit: freeze_limit };
+    let mut freezer = FreezerProcess::start(engine)?;
+    let copies = freezer.copy_all(&order, stream)?;
+    // The engine responds after a removal that has begun.
+    if locate_all()? != order.locations {
+        return Err(VolumeError::Interrupted("a volume was replaced during the copy".to_owned()));
+    }
+    for (location, copy) in order.locations.into_iter().zip(copies) {
+        let disk_bytes = copy.disk_bytes;
+        let contents =
+            if location.tree().is_file { SnapshotContents::File { disk_bytes } } else { SnapshotContents::Directory { disk_bytes } };
+        run_transfer(stream, Transfer::SaveTree { copy, labels: contents.add_to(location.labels) }, wait_for_snapshot)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,105 @@
+//! Finds the files of a volume or a bind, and the containers that can write them.
+
+use crate::{
+    error::{Result, refused},
+    frozen::SourceTree,
+    messages::{Labels, check_name},
+    node::engine::{ContainerMounts, Engine, EngineVolume},
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    os::unix::fs::MetadataExt as _,
+    path::{Component, Path, PathBuf},
+    time::Duration,
+};
+use swarm_files::ignore_not_found;
+use swarm_types::claims::is_bind_path;
+
+/// For a request to the engine while no container is frozen.
+pub(super) const ENGINE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Where the data with one name is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DataPath {
+    /// Has no symbolic link.
+    pub(super) path: PathBuf,
+    /// The name of the volume, or the path in the mounts of the bind.
+    pub(super) mount_source: PathBuf,
+    /// Whether it is outside the engine's directory. A mount of a parent then counts as a use.
+    pub(super) is_host_path: bool,
+    pub(super) labels: Labels,
+}
+
+impl DataPath {
+    /// Returns `None` for a missing volume. The path of a bind may be missing.
+    pub(super) fn find(engine: &dyn Engine, name: &str) -> Result<Option<Self>> {
+        engine.require_local()?;
+        if is_bind_path(name) {
+            return Ok(Some(Self { path: resolve_host_path(name)?, mount_source: name.into(), is_host_path: true, labels: Labels::new() }));
+        }
+        check_name(name)?;
+        engine.inspect_volume(name)?.map(Self::of_volume).transpose()
+    }
+
+    pub(super) fn require(engine: &dyn Engine, name: &str) -> Result<Self> {
+        let location = Self::find(engine, name)?.ok_or_else(|| refused(format!("volume {name} does not exist")))?;
+        if location.path.try_exists()? { Ok(location) } else { Err(refused(format!("{} does not exist", location.path.display()))) }
+    }
+
+    fn of_volume(volume: EngineVolume) -> Result<Self> {
+        if volume.driver != "local" {
+            return Err(refused(format!("volume {} has the driver {}", volume.name, volume.driver)));
+        }
+        let bound = bound_path(&volume);
+        let path = bound.map_or_else(|| Ok(volume.mountpoint.canonicalize()?), resolve_host_path)?;
+        if bound.is_none() && volume.options.as_ref().is_some_and(|options| options.contains_key("device")) && !is_mount_point(&path)? {
+            return Err(refused(format!("the device of volume {} is mounted only while a container uses it", volume.name)));
+        }
+        Ok(Self { path, is_host_path: bound.is_some(), labels: volume.labels(), mount_source: volume.name.into() })
+    }
+
+    pub(super) fn tree(&self) -> SourceTree {
+        SourceTree { path: self.path.clone(), is_file: self.path.is_file() }
+    }
+
+    /// Whether the container has a writable mount of the data or of a part of it.
+    pub(super) fn is_mounted_by(&self, container: &ContainerMounts) -> bool {
+        container.writable.iter().any(|mount| mount.starts_with(&self.path) || mount.starts_with(&self.mount_source))
+    }
+
+    pub(super) fn is_writable_by(&self, container: &ContainerMounts) -> bool {
+        let is_parent = |mount: &PathBuf| self.path.starts_with(mount) || self.mount_source.starts_with(mount);
+        self.is_mounted_by(container) || self.is_host_path && container.writable.iter().any(is_parent)
+    }
+}
+
+/// Returns the path of the host that the options of a local volume bind.
+pub(super) fn bound_path(volume: &EngineVolume) -> Option<&str> {
+    let options = volume.options.as_ref().filter(|_| volume.driver == "local")?;
+    let is_bind = options.get("o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
+    options.get("device").map(String::as_str).filter(|device| is_bind && is_bind_path(device))
+}
+
+pub(super) fn is_mount_point(path: &Path) -> Result<bool> {
+    let Some(parent) = path.parent() else { return Ok(true) };
+    let Some(metadata) = ignore_not_found(path.metadata())? else { return Ok(false) };
+    Ok(metadata.dev() != parent.metadata()?.dev())
+}
+
+/// Follows a link only in the root directory, such as `/home`. Elsewhere a task may have made it, to reach the files of the host.
+pub(super) fn resolve_host_path(name: &str) -> Result<PathBuf> {
+    let mut path = PathBuf::new();
+    for (index, component) in Path::new(name).components().enumerate() {
+        path.push(component);
+        if component == Component::ParentDir || index > 1 && path.is_symlink() {
+            return Err(refused(format!(
+                "{} is a symbolic link or \"..\", which a backup does not follow; mount the real path",
+                path.display()
+            )));
+        }
+        if path.is_symlink() {
+            path = path.canonicalize()?;
+        }
+    }
+    Ok(path)
+}

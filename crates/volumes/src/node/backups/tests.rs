@@ -1,0 +1,235 @@
+use super::{
+    contents::SnapshotContents,
+    download::RestoredTree,
+    dump::classify_dump,
+    freeze::{Freeze, FreezeOrder},
+    source::DataPath,
+    *,
+};
+use crate::{
+    ContainerMounts,
+    ContainerState::{self, Paused, Running, Starting, Stopped},
+    CopyMarker, Engine as _, FrozenFiles, Labels, RestoreRequest, VolumeDirectory,
+    archive::read_archive,
+    error::{Result, refused},
+    frozen::SourceTree,
+    tests::{NAME, Node, assert_refused},
+    tree::TreeBuilder,
+};
+use std::{
+    collections::HashMap,
+    fs::{self, File},
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Once,
+    time::{Duration, SystemTime},
+};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn unpack(files: &FrozenFiles) -> Node {
+    let node = Node::with_files("");
+    let root = node.data();
+    let tree = TreeBuilder::create(&root).unwrap();
+    let mut paths = HashMap::new();
+    for mut file in files.copy().entries().unwrap().map(Result::unwrap) {
+        match paths.insert(file.inode, file.entry.path.clone()) {
+            Some(original) => tree.add_hard_link(&file.entry.path, &original).unwrap(),
+            None => tree.add(&file.entry, |path| Ok(io::copy(&mut file.contents, &mut File::create(path)?).map(drop)?)).unwrap(),
+        }
+    }
+    node
+}
+
+fn add_container(node: &Node, state: ContainerState, mount: &str) {
+    let mut containers = node.engine.containers.lock().unwrap();
+    let id = containers.len().to_string();
+    containers.push(ContainerMounts { name: id.clone(), id, state, writable: vec![mount.into()] });
+}
+
+fn states(node: &Node) -> Vec<ContainerState> {
+    node.engine.containers.lock().unwrap().iter().map(|container| container.state).collect()
+}
+
+/// Calls `on_pause` once, after the pause of the first container and before the first file of the pass.
+fn freeze(node: &Node, names: &[&str], limit: Duration, on_pause: impl Fn() + Sync) -> Result<Vec<FrozenFiles>> {
+    let order = FreezeOrder { locations: names.iter().map(|name| DataPath::require(&node.engine, name)).collect::<Result<_>>()?, limit };
+    let once = Once::new();
+    let check = || {
+        if states(node).first() == Some(&Paused) {
+            once.call_once(&on_pause);
+        }
+        Ok(())
+    };
+    Freeze { engine: &node.engine, state_dir: node.engine.root.path(), order: &order, check: &check }.copy_all()
+}
+
+#[test]
+fn each_pass_makes_the_copy_equal_to_the_volume() {
+    let node = Node::with_every_kind_of_file();
+    let mut files = FrozenFiles::create(SourceTree { path: node.data().canonicalize().unwrap(), is_file: false }, &node.data()).unwrap();
+    for change in [
+        "touch dir.x dir-x",
+        "echo e >>numbers; echo f >hard; rm far; mv dir other; mkdir dir; truncate -s 0 sparse; truncate -s 3M sparse; seq 9 >empty",
+        "truncate -s 100000 numbers; echo g | dd of=sparse bs=1M seek=1 conv=notrunc; rm -r other empty; echo h >other; mkdir empty",
+        "truncate -s 300000 numbers; chmod 600 other",
+        "seq 99999 >>numbers",
+    ] {
+        node.shell(change);
+        files.run_pass(SystemTime::now(), &|| Ok(())).unwrap();
+        assert_eq!(unpack(&files).files(), node.files(), "{change}");
+    }
+    // These passes trust the stamps.
+    for change in ["", "echo i >>other; rm dir-x; touch dir/new"] {
+        node.shell(change);
+        files.run_pass(SystemTime::now() + HOUR, &|| Ok(())).unwrap();
+        assert_eq!(unpack(&files).files(), node.files(), "{change}");
+    }
+}
+
+#[test]
+fn the_writers_of_all_volumes_pause_together_and_no_others() {
+    let node = Node::with_files("echo 1 >sum; mkdir ../../host; echo 1 >../../host/log; touch ../../host/other");
+    let host = node.engine.root.path().join("host").display().to_string();
+    for (state, mount) in [(Running, NAME), (Running, &host), (Paused, NAME), (Stopped, NAME), (Running, "data2"), (Starting, "data2")] {
+        add_container(&node, state, mount);
+    }
+    let before = states(&node);
+    let copies = freeze(&node, &[NAME, &format!("{host}/log")], HOUR, || {
+        assert_eq!(states(&node), [Paused, Paused, Paused, Stopped, Running, Starting]);
+        node.shell("echo 2 >sum; echo 2 >../../host/log");
+    });
+    assert_eq!(states(&node), before);
+    node.shell("echo 3 >sum");
+    let contents = Vec::from_iter(copies.unwrap().iter().flat_map(|copy| unpack(copy).shell("ls; cat *")));
+    assert_eq!(contents, b"sum\n2\nlog\n2\n");
+}
+
+#[test]
+fn a_writer_that_starts_during_the_freeze_repeats_it() {
+    let node = Node::with_files("touch old");
+    add_container(&node, Running, NAME);
+    let copies = freeze(&node, &[NAME], HOUR, || {
+        add_container(&node, Running, NAME);
+        node.shell("touch new");
+    });
+    assert_eq!(unpack(&copies.unwrap()[0]).files(), node.files());
+    assert_eq!(states(&node), [Running, Running]);
+}
+
+#[test]
+fn the_freeze_ends_at_its_limit_while_a_read_hangs() {
+    let node = Node::with_files("touch file");
+    add_container(&node, Running, NAME);
+    let hang = || {
+        while states(&node) == [Paused] {
+            std::thread::yield_now();
+        }
+    };
+    assert_refused(freeze(&node, &[NAME], Duration::from_millis(50), hang).map(drop), "a pause of more than 50ms");
+    assert_eq!(states(&node), [Running]);
+}
+
+#[test]
+fn the_journal_ends_the_freeze_of_a_crashed_process_once() {
+    let node = Node::new();
+    add_container(&node, Running, NAME);
+    let ids = ["0".to_owned()];
+    let journal = FreezeJournal::new(node.engine.root.path());
+    let locked = journal.lock(&node.engine, Duration::ZERO).unwrap();
+    catch_unwind(AssertUnwindSafe(|| locked.while_paused(&node.engine, &ids, HOUR, || panic!("crash")))).unwrap_err();
+    for expected in [Running, Paused] {
+        assert_eq!(states(&node), [Paused]);
+        journal.thaw_abandoned(&node.engine, Duration::ZERO).unwrap();
+        assert_eq!(states(&node), [expected]);
+        node.engine.pause_containers(&ids, HOUR).unwrap();
+    }
+}
+
+#[test]
+fn a_bind_follows_no_link_that_a_task_could_make() {
+    let node = Node::with_files("mkdir -p real/inner; ln -s real link");
+    for path in ["link", "link/inner", "real/../real"] {
+        let name = node.data().join(path).display().to_string();
+        assert_refused(freeze(&node, &[&name], HOUR, || ()).map(drop), "mount the real path");
+        assert_refused(restore_as(&node, &name, true, Some("new")), "mount the real path");
+    }
+}
+
+#[test]
+fn only_an_archive_of_the_volume_counts_as_its_files() {
+    let node = Node::with_files("mkdir sub; seq 999 >sub/table");
+    let location = DataPath::require(&node.engine, NAME).unwrap();
+    for (command, is_archive) in [("tar c .", true), ("tar c --posix sub", true), ("tar c -C sub .", false), ("cat sub/table", false)] {
+        let contents = classify_dump(&node.shell(command), &location, NAME).unwrap();
+        assert_eq!(matches!(contents, SnapshotContents::Archive { .. }), is_archive, "{command}");
+        assert_eq!(SnapshotContents::take_from(&mut contents.add_to(Labels::new())), Ok(contents));
+    }
+    assert_refused(classify_dump(b"", &location, NAME), "printed nothing");
+    let archive = node.shell("tar c .");
+    assert_eq!(read_archive(&mut &archive[..], None), Ok(()));
+    assert_refused(read_archive(&mut &archive[..2048], None), "truncated");
+}
+
+/// The snapshot has one file with `text`. Without a text the download fails.
+fn restore_as(node: &Node, name: &str, is_final: bool, text: Option<&str>) -> Result {
+    restore(&node.engine, &RestoreRequest { volume: name.into(), attempt: 7, sets_aside: true, is_final }, &mut |root| {
+        TreeBuilder::create(root)?;
+        fs::write(root.join("file"), text.ok_or_else(|| refused("no bucket"))?)?;
+        Ok(RestoredTree { labels: [("stack".into(), "shop".into())].into(), is_file: name.ends_with("/file") })
+    })
+}
+
+#[test]
+fn a_restore_keeps_the_present_files_and_an_abort_brings_them_back() {
+    for (bind, file, kept) in [
+        (None, "file", "../../data.replaced.7/_data/file"),
+        (Some("dir"), "dir/file", "dir.replaced.7/file"),
+        (Some("file"), "file", "file.replaced.7"),
+    ] {
+        let node = Node::with_files("mkdir dir; printf old >file; cp file dir");
+        let name = &bind.map_or(NAME.to_owned(), |path| node.data().join(path).display().to_string());
+        let read = |path: &str| fs::read_to_string(node.data().join(path)).unwrap();
+        let beside = RestoreRequest { volume: name.clone(), attempt: 6, sets_aside: false, is_final: false };
+        assert_refused(restore(&node.engine, &beside, &mut |_| Err(refused("no bucket"))), "is not empty");
+        node.set_user(false, true);
+        add_container(&node, Running, name);
+        assert_refused(restore_as(&node, name, false, None), "no bucket");
+        restore_as(&node, name, false, Some("new")).unwrap();
+        assert_refused(restore_as(&node, name, true, None), "uses");
+        assert_eq!(read(file), "old");
+        node.set_user(false, false);
+        node.engine.containers.lock().unwrap()[0].state = Stopped;
+        for _ in 0..2 {
+            restore_as(&node, name, true, None).unwrap();
+            assert_eq!([read(file), read(kept)], ["new", "old"]);
+        }
+        for _ in 0..2 {
+            abort(&node.engine, name, 7).unwrap();
+            assert_eq!((read(file), node.names(), node.shell("ls -A")), ("old".into(), vec![NAME.into()], b"dir\nfile\n".into()));
+        }
+    }
+}
+
+#[test]
+fn only_an_installed_restore_makes_a_lost_or_superseded_volume_current() {
+    for former in [None, Some(CopyMarker { superseded_at_ms: 5 })] {
+        let node = Node::with_files("touch old");
+        let marker = || VolumeDirectory::read(&node.data()).unwrap().unwrap().marker;
+        former.inspect(|marker| marker.write(&node.data()).unwrap());
+        restore_as(&node, NAME, true, Some("new")).unwrap();
+        assert_eq!(marker(), Some(CopyMarker::default()));
+        abort(&node.engine, NAME, 7).unwrap();
+        assert_eq!(marker(), former);
+    }
+}
+
+#[test]
+fn a_restore_creates_a_volume_with_its_labels_and_repeats_a_lost_download() {
+    let node = Node::new();
+    restore_as(&node, NAME, false, Some("first")).unwrap();
+    fs::remove_file(node.engine.root.path().join(&node.names()[0]).join("_data/tree/file")).unwrap();
+    restore_as(&node, NAME, true, Some("second")).unwrap();
+    assert_eq!((node.shell("cat file"), node.names()), (b"second".into(), vec![NAME.into()]));
+    assert_eq!(DataPath::require(&node.engine, NAME).unwrap().labels["stack"], "shop");
+}
