@@ -24,6 +24,7 @@ mod watch_ext;
 
 pub use backend::{Endpoint, InvalidEndpoint};
 pub use swarm_types::error_chain::{self, chain};
+pub use volumes::{FREEZER_SUBCOMMAND, run_freezer};
 
 mod doctor;
 pub mod executor;

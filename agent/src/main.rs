@@ -5,7 +5,7 @@
 use clap::Parser as _;
 use std::{io::Write as _, process::ExitCode};
 use swarm_agent::{
-    chain,
+    FREEZER_SUBCOMMAND, chain,
     config::Flags,
     daemon,
     executor::job_standby::{JOB_STANDBY_SUBCOMMAND, run_job_standby},
@@ -13,6 +13,7 @@ use swarm_agent::{
         DNS_STANDBY_SUBCOMMAND, STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND, run_dns_standby, run_standby,
         start_standby,
     },
+    run_freezer,
 };
 
 fn main() -> ExitCode {
@@ -34,6 +35,11 @@ fn main() -> ExitCode {
         && word == DNS_STANDBY_SUBCOMMAND
     {
         return outcome(run_dns_standby(state_dir.as_ref()));
+    }
+    if let [_, word, docker_host, state_dir] = &std::env::args_os().collect::<Vec<_>>()[..]
+        && word == FREEZER_SUBCOMMAND
+    {
+        return outcome(run_freezer(&docker_host.to_string_lossy(), state_dir.as_ref()));
     }
     let flags = Flags::parse();
     let is_clean_up = flags.clean_up;

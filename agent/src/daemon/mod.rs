@@ -119,6 +119,8 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 
     let loops = TaskTracker::new();
     let stop = CancellationToken::new();
+    let volumes = Volumes::new(config.docker_host.clone(), paths.state_dir.clone());
+    loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
     // These loops end only when `stop` is cancelled.
     let mut critical_loops = FuturesUnordered::new();
     critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&engine).watch_version()).map(drop)));
@@ -166,8 +168,6 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let (node, node_loop) = Node::start(host).await?;
     let mut node_loop = tokio::spawn(node_loop);
 
-    let volumes = Volumes::new(config.docker_host.clone());
-    loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
     let volumes = Some(volumes);
     let services =
         NodeServices { networks: Some(networks.clone()), doctor: Some(doctor), images: Some(images), task_files, volumes, volume_guard };

@@ -1,0 +1,124 @@
+//! Reads the output of a dump command from its container.
+//!
+//! The end of the engine's stream proves nothing, and the engine waits only briefly for a slow reader after a process has exited. So a shell
+//! prints a random marker and the exit code after the command, and then waits until the agent closes its input.
+
+use crate::{
+    backend::{self, Endpoint},
+    chain,
+};
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::StreamExt as _;
+use http::{Request, header};
+use http_body_util::Full;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use std::{
+    io::{self, Read},
+    time::Duration,
+};
+use swarm_volumes::VolumeError;
+use tokio::{io::AsyncWriteExt as _, runtime::Handle, time::timeout};
+use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
+
+const SCRIPT: &str = r#"sh -c "$1" </dev/null; printf %s%03d "$2" $?; read line"#;
+/// The marker and the exit code.
+const TRAILER_BYTES: usize = 32 + 3;
+/// The engine's header has the number of the stream, three zeros and the length.
+const HEADER_BYTES: usize = 8;
+const STDOUT: u8 = 1;
+/// The error quotes this much of the end of the standard error.
+const QUOTED_BYTES_MAX: usize = 300;
+/// A command may prepare a file before it prints it. A longer silence fails the backup.
+const SILENCE_MAX: Duration = Duration::from_secs(3000);
+
+pub(super) struct CommandOutput {
+    frames: FramedRead<TokioIo<Upgraded>, LengthDelimitedCodec>,
+    marker: String,
+    /// Its end may be the trailer.
+    unread: BytesMut,
+    errors: Vec<u8>,
+}
+
+impl CommandOutput {
+    /// `create_exec` returns the ID of a new exec with the given settings. Blocks.
+    pub(super) fn start(
+        engine: &Endpoint,
+        command: &str,
+        create_exec: impl FnOnce(&Value) -> Result<String, VolumeError>,
+    ) -> Result<Self, VolumeError> {
+        let marker = format!("{:032x}", rand::random::<u128>());
+        let arguments = ["sh", "-c", SCRIPT, "sh", command, &marker];
+        let id = create_exec(&json!({"Cmd": arguments, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true}))?;
+        let request = Request::post(format!("/exec/{id}/start"))
+            .header(header::HOST, "localhost")
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::CONNECTION, "Upgrade")
+            .header(header::UPGRADE, "tcp")
+            .body(Full::<Bytes>::from("{}"))
+            .expect("the ID is encoded");
+        let stream = Handle::current().block_on(async {
+            let response = backend::unless_engine_hangs(engine, backend::send(engine, request)).await.flatten();
+            hyper::upgrade::on(response.map_err(|error| chain(&error))?).await.map_err(|error| chain(&error))
+        });
+        let stream = stream.map_err(|cause| VolumeError::Interrupted(format!("could not start the dump command: {cause}")))?;
+        let frames = LengthDelimitedCodec::builder()
+            .length_field_offset(4)
+            .length_adjustment(HEADER_BYTES as isize)
+            .num_skip(0)
+            .new_read(TokioIo::new(stream));
+        Ok(Self { frames, marker, unread: BytesMut::new(), errors: Vec::new() })
+    }
+
+    /// Returns when `unread` has output, or only the trailer of a success.
+    async fn fill(&mut self) -> io::Result<()> {
+        while self.unread.len() <= TRAILER_BYTES {
+            match self.exit_code() {
+                Some(0) => break,
+                Some(code) => {
+                    // The standard error may arrive later.
+                    self.frames.get_mut().shutdown().await?;
+                    while self.receive_frame().await? {
+                        self.unread.clear();
+                    }
+                    let errors = String::from_utf8_lossy(&self.errors);
+                    return Err(io::Error::other(format!("the dump command exited with {code}: {}", errors.trim()).trim_end_matches(": ")));
+                }
+                None if self.receive_frame().await? => {}
+                None => {
+                    let reason = "the dump command did not finish: its container has stopped, or has no \"sh\"";
+                    return Err(io::Error::other(VolumeError::Interrupted(reason.to_owned())));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn exit_code(&self) -> Option<u8> {
+        let digits = self.unread.strip_prefix(self.marker.as_bytes()).filter(|_| self.unread.len() == TRAILER_BYTES)?;
+        str::from_utf8(digits).ok()?.parse().ok()
+    }
+
+    /// Returns `false` at the end of the stream.
+    async fn receive_frame(&mut self) -> io::Result<bool> {
+        let Some(frame) = self.frames.next().await.transpose()? else { return Ok(false) };
+        if frame[0] == STDOUT {
+            self.unread.extend_from_slice(&frame[HEADER_BYTES..]);
+        } else {
+            self.errors.extend_from_slice(&frame[HEADER_BYTES..]);
+            self.errors.drain(..self.errors.len().saturating_sub(QUOTED_BYTES_MAX));
+        }
+        Ok(true)
+    }
+}
+
+impl Read for CommandOutput {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let silent = |_| io::Error::other(format!("the dump command printed nothing for {} minutes", SILENCE_MAX.as_secs() / 60));
+        Handle::current().block_on(timeout(SILENCE_MAX, self.fill())).map_err(silent)??;
+        let length = buffer.len().min(self.unread.len() - TRAILER_BYTES);
+        self.unread.copy_to_slice(&mut buffer[..length]);
+        Ok(length)
+    }
+}

@@ -1,0 +1,90 @@
+//! Runs the operations of [`swarm_volumes`] on this host's engine.
+
+mod command_output;
+mod engine;
+
+pub use engine::FREEZER_SUBCOMMAND;
+
+use crate::{
+    backend::{ByteStream, Endpoint},
+    blocking::run_blocking,
+};
+use engine::VolumeEngine;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+use swarm_volumes::{FreezeJournal, NodeVolumes, VolumeError};
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::io::SyncIoBridge;
+
+/// Each operation occupies a thread. Further ones wait.
+const OPERATIONS_MAX: usize = 32;
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(3600);
+const THAW_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(crate) struct Volumes {
+    engine: VolumeEngine,
+    node: Arc<NodeVolumes>,
+    permits: Arc<Semaphore>,
+    operation_failed: Arc<Notify>,
+}
+
+impl Volumes {
+    pub(crate) fn new(endpoint: Endpoint, state_dir: PathBuf) -> Self {
+        let engine = VolumeEngine { endpoint, state_dir };
+        let node = Arc::new(NodeVolumes::new(engine.clone()));
+        Self { engine, node, permits: Arc::new(Semaphore::new(OPERATIONS_MAX)), operation_failed: Arc::default() }
+    }
+
+    /// The operation ends when the stream breaks.
+    pub(crate) async fn serve(self, stream: impl ByteStream + 'static) {
+        let _permit = self.permits.acquire().await.expect("the semaphore stays open");
+        let (input, output) = tokio::io::split(stream);
+        if let Err(error) =
+            run_blocking(move || self.node.serve(SyncIoBridge::new(input), SyncIoBridge::new(output), SystemTime::now())).await
+        {
+            self.operation_failed.notify_one();
+            tracing::warn!(error = error.to_string(), "an operation on a volume failed");
+        }
+    }
+
+    /// Removes and thaws what a crash has left. Never returns.
+    pub(crate) async fn run_clean_up(self) {
+        tokio::join!(self.remove_abandoned_staging(), self.thaw_abandoned_containers());
+    }
+
+    async fn remove_abandoned_staging(&self) {
+        loop {
+            tokio::time::sleep(CLEAN_UP_INTERVAL).await;
+            let node = Arc::clone(&self.node);
+            if let Err(error) = run_blocking(move || node.remove_abandoned_staging(SystemTime::now())).await {
+                tracing::warn!(%error, "could not remove the incomplete copies of volumes");
+            }
+        }
+    }
+
+    async fn thaw_abandoned_containers(&self) {
+        loop {
+            let engine = self.engine.clone();
+            match run_blocking(move || FreezeJournal::new(&engine.state_dir).thaw_abandoned(&engine, THAW_INTERVAL)).await {
+                Ok(()) => self.operation_failed.notified().await,
+                Err(error) => {
+                    tracing::warn!(%error, "could not resume the containers that a backup has paused; trying again");
+                    tokio::time::sleep(THAW_INTERVAL).await;
+                }
+            }
+        }
+    }
+}
+
+/// Runs the process of [`FREEZER_SUBCOMMAND`].
+pub fn run_freezer(docker_host: &str, state_dir: &Path) -> Result<(), VolumeError> {
+    let engine = VolumeEngine { endpoint: Endpoint::parse(docker_host, 0).map_err(io::Error::other)?, state_dir: state_dir.into() };
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let _context = runtime.enter();
+    swarm_volumes::run_freezer(&engine, state_dir)
+}
