@@ -1,6 +1,8 @@
 //! The manager's end of an operation on the volumes of a node ([`swarm_volumes`]).
 
+mod backups;
 mod copier;
+mod transfer;
 
 use super::{NodeStreams, OpenError, byte_stream, chunk_channel};
 use axum::body::Body;
@@ -104,15 +106,17 @@ impl MessageReader {
     pub(crate) async fn next_frame(&mut self) -> Result<(Message, Bytes), VolumeError> {
         let frame = self.frames.next().await.and_then(Result::ok).ok_or_else(|| broken(&self.hostname))?;
         match Message::decode(&frame) {
-            Ok(Message::Outcome(Err(mut error))) | Err(mut error) => {
-                let (VolumeError::Refused(text) | VolumeError::Interrupted(text)) = &mut error;
-                truncate_status_text(text);
-                *text = format!("node {}: {}", self.hostname, text.replace(char::is_control, " "));
-                Err(error)
-            }
+            Ok(Message::Outcome(Err(error))) | Err(error) => Err(name_node(error, &self.hostname)),
             Ok(message) => Ok((message, frame.freeze())),
         }
     }
+}
+
+fn name_node(mut error: VolumeError, hostname: &str) -> VolumeError {
+    let (VolumeError::Refused(text) | VolumeError::Interrupted(text)) = &mut error;
+    truncate_status_text(text);
+    *text = format!("node {hostname}: {}", text.replace(char::is_control, " "));
+    error
 }
 
 /// A send does not fail. The reader reports a broken stream, with the reason that the node may have sent before.
