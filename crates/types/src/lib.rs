@@ -61,7 +61,7 @@ pub use registry_auth::*;
 pub use release::Release;
 pub use responses::finding::{Finding, Severity};
 pub use responses::routes::DnsZoneStatus;
-pub use responses::{alerts, backup, diagnosis, distribution, network_inspection, routes};
+pub use responses::{alerts, backup, backup_status, diagnosis, distribution, network_inspection, routes};
 pub use service::*;
 pub use swarm::*;
 pub use task::*;

@@ -28,7 +28,7 @@ pub struct Finding {
     pub check: String,
     /// What the check observed.
     pub message: String,
-    /// The action that the operator should take. Empty if the check passed.
+    /// The action that the operator should take. A check that has passed has one only if it is a note.
     pub advice: String,
     /// The key of the problem in the web UI and in the metrics. Only the leader sets it, like the start of the problem.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -50,6 +50,17 @@ impl Finding {
     #[must_use]
     pub fn ok(check: &str, message: impl Into<String>) -> Self {
         Self { check: check.to_owned(), message: message.into(), ..Self::default() }
+    }
+
+    /// Returns a remark that the doctor prints by default. It changes no exit code and raises no alert.
+    #[must_use]
+    pub fn note(check: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { advice: advice.into(), ..Self::ok(check, message) }
+    }
+
+    #[must_use]
+    pub fn is_note(&self) -> bool {
+        self.severity == Severity::Ok && !self.advice.is_empty()
     }
 
     #[must_use]

@@ -2,6 +2,7 @@
 
 pub mod alerts;
 pub mod backup;
+pub mod backup_status;
 pub mod diagnosis;
 pub mod distribution;
 pub(crate) mod finding;

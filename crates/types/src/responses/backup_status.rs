@@ -1,0 +1,178 @@
+//! Defines the requests and responses of the endpoints that manage the cluster's backups.
+
+use crate::backup::{BackupKey, BackupTarget};
+use crate::{BackupRunId, BackupSourceId, NodeId, Timestamp, backup_policy::Retention, text_enum::text_enum};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt};
+
+/// An absent setting keeps its stored value, or else gets its default.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupEnableRequest {
+    pub target: BackupTarget,
+    pub key: BackupKey,
+    /// A cron expression.
+    pub schedule: Option<String>,
+    pub timezone: Option<String>,
+    pub keep: Option<Retention>,
+    /// Accepts a target that lacks the recorded backups. The cluster then forgets them.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// An empty field selects everything that the client sees.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct BackupSelection {
+    pub names: BTreeSet<String>,
+    pub stack: String,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupListing {
+    /// Null if backups were never enabled.
+    pub settings: Option<BackupSettingsStatus>,
+    pub sources: Vec<BackupSourceStatus>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupSettingsStatus {
+    /// Empty for a client of named stacks.
+    #[serde(rename = "URL")]
+    pub url: String,
+    pub schedule: String,
+    pub timezone: String,
+    pub keep: Retention,
+    /// Null while backups are disabled, and in a rehearsal.
+    pub next_run_at: Option<Timestamp>,
+}
+
+text_enum! {
+    #[derive(Default)]
+    BackupSourceKind as "BackupSourceKind" {
+        State = "state",
+        Images = "images",
+        #[default] Volume = "volume",
+        Bind = "bind",
+    }
+}
+
+text_enum! {
+    #[derive(Default)]
+    BackupCondition as "BackupCondition" {
+        Failed = "failed",
+        /// The last verification has failed.
+        Unverified = "verification failed",
+        Overdue = "overdue",
+        /// The data is suddenly much smaller, so retention keeps the earlier snapshots.
+        Shrunk = "shrunk",
+        Unpruned = "prune failed",
+        NotCovered = "not covered",
+        /// The first backup is still to come.
+        #[default] Pending = "pending",
+        Running = "running",
+        Ok = "ok",
+        /// The data gets no more backups, and its snapshots stay.
+        Retired = "retired",
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupSourceName {
+    pub kind: BackupSourceKind,
+    /// `state`, `images`, the name of a volume or the path of a bind.
+    pub name: String,
+    /// A host name. Empty for the state and the images.
+    pub node: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: Option<NodeId>,
+    pub stack: String,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupSourceStatus {
+    /// Null for data without a repository.
+    #[serde(rename = "ID")]
+    pub id: Option<BackupSourceId>,
+    #[serde(flatten)]
+    pub source: BackupSourceName,
+    pub condition: BackupCondition,
+    /// Explains the condition. May be empty.
+    pub reason: String,
+    /// The argument of `restic -r`. Empty for a client of named stacks.
+    pub repository: String,
+    pub snapshot_count: usize,
+    /// Newest first. Only the newest, unless the request names the source.
+    pub snapshots: Vec<BackupSnapshotStatus>,
+    /// The end of the last verification, if it has passed.
+    pub verified_at: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupSnapshotStatus {
+    /// restic's id.
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub time: Timestamp,
+    pub files: u64,
+    pub bytes: u64,
+    /// The growth of the repository.
+    pub added_bytes: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct StartedBackupRun {
+    #[serde(rename = "ID")]
+    pub id: BackupRunId,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupRunStatus {
+    #[serde(rename = "ID")]
+    pub id: BackupRunId,
+    pub is_verification: bool,
+    pub started_at: Timestamp,
+    pub ended_at: Option<Timestamp>,
+    pub steps: Vec<BackupStepStatus>,
+    /// After the end, the problems of the sources whose step has succeeded.
+    pub warnings: Vec<String>,
+}
+
+text_enum! {
+    #[derive(Default)]
+    BackupStepState as "BackupStepState" {
+        #[default] Waiting = "waiting",
+        Running = "running",
+        Succeeded = "succeeded",
+        Failed = "failed",
+    }
+}
+
+/// The part of a run that concerns one source.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupStepStatus {
+    #[serde(flatten)]
+    pub source: BackupSourceName,
+    pub state: BackupStepState,
+    pub error: String,
+    pub done_bytes: u64,
+    /// Zero while it is unknown. After a success, the size of the newest snapshot.
+    pub total_bytes: u64,
+    /// After a success, what the newest snapshot has added to the repository.
+    pub added_bytes: u64,
+}
+
+impl fmt::Display for BackupSourceName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.node_id.is_some() { write!(f, "{} on {}", self.name, self.node) } else { write!(f, "the {}", self.name) }
+    }
+}
