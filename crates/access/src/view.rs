@@ -10,8 +10,9 @@ use swarm_types::{
 
 /// Replaces the value of an environment variable.
 pub const REDACTED: &str = "<redacted>";
-/// After these words, the error of a task quotes a value that needs the right. They are those of the agent, the engine and the runtime.
-const QUOTING_ERRORS: [(&str, Right); 7] = [
+/// After these words, the error of a task or a backup quotes a value that needs the right.
+/// They are those of the agent, the engine and the runtime.
+const QUOTING_ERRORS: [(&str, Right); 8] = [
     ("environment variable", Right::Env),
     ("expanding env", Right::Env),
     ("expanding volume driver option", Right::Env),
@@ -19,6 +20,7 @@ const QUOTING_ERRORS: [(&str, Right); 7] = [
     ("failed to initialize logging driver", Right::Env),
     ("expanding config", Right::Configs),
     ("expanding secret", Right::Exec),
+    ("the dump command exited with", Right::Logs),
 ];
 
 /// One state as one principal sees it.

@@ -16,6 +16,7 @@ mod servers;
 mod slots;
 mod tally;
 
+mod backups;
 mod observations;
 mod problem;
 mod rules;
@@ -23,6 +24,9 @@ mod rules;
 mod alerts;
 
 pub use alerts::{AlertTracker, ClockReading, Delivery, Message, NodeChecks, cut_text, describe_alerts, describe_missing_leader};
+pub use backups::{
+    check_missing_backups, describe_backup_run, describe_backup_settings, list_backups, redact_backup_error, shows_backup_source,
+};
 pub use observations::{LoginFailure, LoginOwner, Observations};
 pub use problem::{Problem, StartTimes};
 pub use reasons::{Reason, explain_cause, health_output};

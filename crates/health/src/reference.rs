@@ -18,6 +18,7 @@ pub enum Kind {
     User,
     Task,
     Alert,
+    Backup,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, schemars::JsonSchema)]

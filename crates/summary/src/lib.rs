@@ -11,6 +11,7 @@ mod page;
 mod parameters;
 mod reports;
 
+pub mod backups;
 pub mod drain;
 pub mod lists;
 pub mod map;

@@ -105,6 +105,7 @@ fn page_of(object: Option<&Reference>) -> String {
         Some(Reference { kind: Kind::Node, id, .. }) => format!("/ui/nodes/{id}"),
         Some(Reference { kind: Kind::Service, name, .. }) if is_plain(name) => format!("/ui/services/{name}"),
         Some(Reference { kind: Kind::Stack, name, .. }) if is_plain(name) => format!("/ui/stacks/{name}"),
+        Some(Reference { kind: Kind::Backup, .. }) => "/ui/backups".to_owned(),
         _ => "/ui/".to_owned(),
     }
 }

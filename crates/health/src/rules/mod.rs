@@ -1,6 +1,7 @@
 //! Lists what is wrong now, with causes and advice.
 
 mod alerts;
+mod backups;
 mod data;
 mod deployment;
 pub(crate) mod nodes;
@@ -41,6 +42,7 @@ const RULES: &[(&str, Rule)] = &[
     ("budget", Rule::Cluster(stacks::check_budgets)),
     ("names", Rule::Cluster(stacks::check_names)),
     ("route", Rule::Cluster(routes::check_routes)),
+    ("backup", Rule::Cluster(backups::check_sources)),
     ("alert", Rule::Cluster(alerts::check_channels)),
 ];
 

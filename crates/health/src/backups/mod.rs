@@ -1,0 +1,11 @@
+//! Describes the backups to a client. The lists, the runs, the problems and the metrics take a source's condition from `faults`.
+
+mod faults;
+mod listing;
+mod runs;
+mod visibility;
+
+pub(crate) use faults::{BackupFault, find_faults};
+pub use listing::{check_missing_backups, describe_backup_settings, list_backups};
+pub use runs::describe_backup_run;
+pub use visibility::{redact_backup_error, shows_backup_source};
