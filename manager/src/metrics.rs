@@ -66,6 +66,7 @@ impl MetricSources {
             self.add_problems(&mut out, &store);
             crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
             crate::volumes::add_volume_metrics(&mut out, &store.state());
+            crate::volumes::add_backup_metrics(&mut out, &store.state());
             self.context.autoscaling.add_metrics(&mut out, &store.state());
             add_host_access(&mut out, &store.state());
             self.add_services(&mut out, &store.state());

@@ -2,6 +2,8 @@
 
 use swarm_engine_api::percent_encode;
 
+/// `POST`: Let the backups from before a loss of data expire.
+pub const ACCEPT_BACKUP_LOSS: &str = "/swarm/backups/accept";
 /// `POST`: Add a channel of alerts under this name.
 pub fn add_alert_channel(id: &str) -> String {
     format!("/swarm/alerts/{}", percent_encode(id))
@@ -50,8 +52,12 @@ pub fn diff_service_revisions(id: &str) -> String {
 pub fn diff_stack_revisions(id: &str) -> String {
     format!("/swarm/stacks/{}/diff", percent_encode(id))
 }
+/// `POST`: Stop the backups and their active runs.
+pub const DISABLE_BACKUPS: &str = "/swarm/backups/disable";
 /// `GET`: Check the hosts, the cluster and the paths between nodes.
 pub const DOCTOR: &str = "/swarm/doctor";
+/// `POST`: Enable the backups, or change their settings.
+pub const ENABLE_BACKUPS: &str = "/swarm/backups/enable";
 /// `POST`: Read a volume as a tar archive.
 pub fn export_volume(id: &str) -> String {
     format!("/swarm/volumes/{}/export", percent_encode(id))
@@ -102,6 +108,10 @@ pub fn inspect_user(id: &str) -> String {
 pub const LIST_ALERTS: &str = "/swarm/alerts";
 /// `GET`: Read the audit log.
 pub const LIST_AUDIT_RECORDS: &str = "/swarm/audit";
+/// `GET`: List the active backups and verifications with their progress.
+pub const LIST_BACKUP_RUNS: &str = "/swarm/backup-runs";
+/// `GET`: List the data with and without backups.
+pub const LIST_BACKUPS: &str = "/swarm/backups";
 /// `GET`: List the volumes of all nodes.
 pub const LIST_CLUSTER_VOLUMES: &str = "/swarm/volumes";
 /// `GET`: List the versions of configs that services run.
@@ -240,6 +250,8 @@ pub fn rotate_user(id: &str) -> String {
 }
 /// `POST`: Start, replace or end the silence of a subject.
 pub const SILENCE_ALERTS: &str = "/swarm/alert-silences";
+/// `POST`: Start a backup.
+pub const START_BACKUP: &str = "/swarm/backups/run";
 /// `POST`: Plan and start a rebalance.
 pub const START_REBALANCE: &str = "/swarm/rebalance";
 /// `POST`: Start a run of a scheduled job now.
@@ -276,5 +288,7 @@ pub fn update_stack(id: &str) -> String {
 pub fn update_user(id: &str) -> String {
     format!("/swarm/users/{}/update", percent_encode(id))
 }
+/// `POST`: Start to read backups back from the target.
+pub const VERIFY_BACKUPS: &str = "/swarm/backups/verify";
 /// `GET`: Follow up to 12 summaries on a WebSocket.
 pub const WATCH_SUMMARIES: &str = "/swarm/watch";

@@ -142,6 +142,12 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
     changes.push(to_change(record));
 }
 
+/// Returns the record of a write for one of the stacks that it affects, unless the log is off. It replaces that of [`add_record`].
+pub(super) fn record_in_stack(state: &State, request: &ApiRequest, stack: &str, object: String) -> Option<Change> {
+    let record = AuditRecord { object, stack: stack.to_owned(), ..new_record(state, request.subject, &request.caller, request.action) };
+    is_on(state.cluster()?, request.subject == Subject::Local).then(|| to_change(record))
+}
+
 /// Records a request for a whole stack, and each of its objects as a single request would. The later steps of a deployment have no `detail`.
 fn add_stack_records(state: &State, request: &ApiRequest, changes: &mut Vec<Change>, detail: String) {
     if changes.is_empty() || !state.cluster().is_some_and(|cluster| is_on(cluster, request.subject == Subject::Local)) {

@@ -17,7 +17,7 @@ use super::{
     status::ApiResult,
     summaries,
     users::{self, sessions},
-    volumes::{self, records},
+    volumes::{self, backup_settings, backups, records},
 };
 use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
 use Right::{Audit, Cluster, Configs, Deploy, Logs, Scale, Users};
@@ -112,6 +112,28 @@ declare_endpoints! {
     /// Record the present time as the time of the last backup. A client calls it after it has stored a backup. The metrics show the time.
     endpoint("POST", "/swarm/backup/saved", "backup.saved", Cluster, Write(|c, r| backup::record_saved(c, r).boxed()))
         => record_backup() -> 200;
+    /// List the data with and without backups. Serves `swarm backup ls`. The response has no key and no credentials.
+    /// - `name`: Selects the sources with this name, and lists all their snapshots.
+    endpoint("GET", "/swarm/backups", "backup.list", Right::Read, Read(backups::list)) => list_backups() -> 200 BackupListing;
+    /// Enable the backups, or change their settings. A target that the leader cannot write or open gets status 502.
+    endpoint("POST", "/swarm/backups/enable", "backup.enable", Cluster, Write(|c, r| backup_settings::enable(c, r).boxed()))
+        => enable_backups(BackupEnableRequest) -> 200 BackupSettingsStatus;
+    /// Stop the backups and their active runs. The existing ones can still be verified and restored.
+    endpoint("POST", "/swarm/backups/disable", "backup.disable", Cluster, Write(|c, r| backup_settings::disable(c, r).boxed()))
+        => disable_backups() -> 200 BackupSettingsStatus;
+    /// Start a backup. It also saves the other volumes of the same tasks, the images and the state.
+    endpoint("POST", "/swarm/backups/run", "backup.run", Scale, Write(|c, r| backups::run(c, r).boxed()))
+        => start_backup(BackupSelection) -> 200 StartedBackupRun;
+    /// Start to read backups back from the target.
+    endpoint("POST", "/swarm/backups/verify", "backup.verify", Scale, Write(|c, r| backups::verify(c, r).boxed()))
+        => verify_backups(BackupSelection) -> 200 StartedBackupRun;
+    /// Let the backups from before a loss of data expire. Serves `swarm backup accept`.
+    endpoint("POST", "/swarm/backups/accept", "backup.accept", Deploy, Write(|c, r| backups::accept(c, r).boxed()))
+        => accept_backup_loss(BackupSelection) -> 200;
+    /// List the active backups and verifications with their progress.
+    /// - `id`: Selects this run instead, also if it is one of the last that have ended.
+    endpoint("GET", "/swarm/backup-runs", "backup.runs", Right::Read, LeaderRead(backups::list_runs))
+        => list_backup_runs() -> 200 Vec<BackupRunStatus>;
     /// Read the audit log. Serves `swarm audit`. An admin of named stacks gets only their records.
     /// - `since`: Unix seconds with an optional fraction.
     /// - `follow` (boolean): Keeps the response open for new records.
@@ -570,6 +592,7 @@ mod tests {
                 matches!(handler, LeaderRead(_)),
                 *method == "GET"
                     && (path.starts_with("/nodes")
+                        || *path == "/swarm/backup-runs"
                         || [LEADER_FAULTS_PATH, "/swarm/registries", "/swarm/volume-moves", "/swarm/services/{id}/autoscale"]
                             .contains(path)),
                 "{method} {path}"

@@ -1,10 +1,12 @@
 //! Declares what the leader needs from the nodes to find and to move volumes, and counts that work. `controllers/` drives it.
 
+mod backup_metrics;
 mod backups;
 mod copier;
 mod monitoring;
 mod restorer;
 
+pub(crate) use backup_metrics::add_backup_metrics;
 pub use backups::{BackupFuture, BackupOrder, BackupProgress, BackupRunner, DataOrder, RepositoryOrder, write_state_backup};
 pub use copier::{CopyError, CopyOrder, VolumeCopier};
 pub use monitoring::MoveProgress;

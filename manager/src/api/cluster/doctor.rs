@@ -13,7 +13,7 @@ use crate::{
 use http::StatusCode;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_access::View;
-use swarm_health::{Observations, Problem, find_problems, node_name};
+use swarm_health::{Observations, Problem, check_missing_backups, find_problems, node_name};
 use swarm_pki::RootBundle;
 use swarm_protocol::DiagnoseRequest;
 use swarm_state::{Node, State};
@@ -91,6 +91,7 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
     let problems = survey.evaluate(context, view, &mut findings);
     findings.retain(|finding| finding.severity == Severity::Ok);
     findings.extend(problems.iter().all(|it| it.check != Finding::TASKS).then(|| Finding::ok(Finding::TASKS, "no service has a fault")));
+    findings.extend(check_missing_backups(&view.state));
     for problem in problems {
         let hostname = problem.node.and_then(|id| view.state.node(id)).map(|node| node.api.description.hostname.clone());
         findings.extend(problem.into_findings().into_iter().map(|line| Finding { hostname: hostname.clone().unwrap_or_default(), ..line }));

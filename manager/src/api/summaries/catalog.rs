@@ -9,8 +9,8 @@ use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
 use swarm_health::{Problem, describe_alerts};
 use swarm_summary::{
-    ClusterUsage, Inputs, Kind, ManagerState, Page, Parameters, Reference, UsageSummary, VolumePage, drain, lists, map, nodes, overview,
-    problems, search, services, stacks, tasks,
+    ClusterUsage, Inputs, Kind, ManagerState, Page, Parameters, Reference, UsageSummary, VolumePage, backups, drain, lists, map, nodes,
+    overview, problems, search, services, stacks, tasks,
 };
 use swarm_types::{
     access::{AuditRecord, Right, User},
@@ -74,6 +74,8 @@ declare_summaries! {
     configs: Page<lists::ObjectRow> = lists::objects(view, parameters, Kind::Config)?;
     /// Sort keys: name, node. Filters: `stack`, `node`.
     volumes: VolumePage = usage.volumes.summarize(view, parameters)?;
+    /// Sort keys: name, state.
+    backups: backups::BackupPage = backups::list(inputs, parameters)?;
     /// The last hour of `service`, `stack` or `node`, or else of everything that the client sees.
     usage: UsageSummary = usage.history.summarize(view, parameters)?;
     /// Sort keys: name, service, expiry. Filters: `stack`, `service`.

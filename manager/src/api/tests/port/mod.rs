@@ -1,6 +1,7 @@
 //! Tests the API port over TLS on the loopback.
 
 mod alerts;
+mod backups;
 mod browser;
 mod connections;
 mod issuers;

@@ -35,6 +35,13 @@ const EXPECTATIONS: &str = "
     POST /swarm/renew-expired root 200 403
     POST /swarm/backup root 200 403
     POST /swarm/backup/saved root 200 403
+    GET /swarm/backups viewer 200 200
+    POST /swarm/backups/enable root 400 403
+    POST /swarm/backups/disable root 400 403
+    POST /swarm/backups/run operator 400 400
+    POST /swarm/backups/verify operator 400 400
+    POST /swarm/backups/accept deployer 400 400
+    GET /swarm/backup-runs viewer 200 200
     GET /swarm/audit admin 200 200
     POST /swarm/audit/records none 403 403
     GET /swarm/alerts root 200 403

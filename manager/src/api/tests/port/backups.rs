@@ -1,0 +1,143 @@
+//! Tests what each client sees and starts of the backups, and their problems.
+
+use super::*;
+use crate::api::{survey_for_alerts, volumes::backup_settings::plan_enable};
+use swarm_access::{Principal, View};
+use swarm_state::{BackupAttempt, BackupFailure, BackupSnapshot, BackupSource};
+
+const SECRET: &str = "hunter2-hunter2-hunter2-hunter2-hunter2";
+
+fn enable_request(url: &str) -> Value {
+    json!({"Target": {"URL": url, "AccessKeyID": SECRET, "SecretAccessKey": SECRET}, "Key": SECRET})
+}
+
+/// Takes the place of the endpoint, which would start a process. The target is empty.
+async fn enable(world: &World, request: Value) -> Result<(), String> {
+    let view = View { state: world.store.state(), principal: Principal::local() };
+    let plan = plan_enable(&view, &serde_json::from_value(request).unwrap(), &[]).map_err(|error| error.to_string())?;
+    world.store.propose(Batch { by: plan.by, guards: plan.guards, changes: plan.changes }).await.unwrap();
+    Ok(())
+}
+
+/// The stacks `shop` and `blog` each run a task with a volume and a bind.
+async fn with_data() -> World {
+    let world = World::new();
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    for (number, stack) in [(7, "shop"), (8, "blog")] {
+        let mounts = json!([
+            {"Type": "volume", "Source": format!("{stack}_data"), "Target": "/data"},
+            {"Type": "bind", "Source": format!("/srv/{stack}"), "Target": "/files"},
+        ]);
+        let service = with(spec(&format!("{stack}_db")), "/TaskTemplate/ContainerSpec/Mounts", mounts);
+        let (_, created) = world.post("/services/create", &with(service, "/Labels/com.docker.stack.namespace", json!(stack))).await;
+        world.task(number, created["ID"].as_str().unwrap().parse().unwrap(), 1, Some(1)).await;
+    }
+    world
+}
+
+async fn with_sources() -> World {
+    let world = with_data().await;
+    enable(&world, enable_request("s3://vault/prod")).await.unwrap();
+    assert_eq!(world.post("/swarm/backups/run", &json!({})).await.0, 200);
+    world
+}
+
+async fn edit_source(world: &World, edit: impl FnOnce(&mut BackupSource)) {
+    let mut source = (**world.store.state().backups().sources_of("shop_data").next().unwrap().0).clone();
+    edit(&mut source);
+    world.put(Object::BackupSource(Arc::new(source))).await;
+}
+
+fn failed(error: &str) -> Option<BackupAttempt> {
+    Some(BackupAttempt { ended_at: crate::now(), failure: Some(BackupFailure { since: crate::now(), count: 1, error: error.to_owned() }) })
+}
+
+fn list_alerts(world: &World) -> Vec<String> {
+    let problems = survey_for_alerts(&world.context, &world.store.state()).0.into_iter().filter(|it| it.check.starts_with("backup"));
+    problems.filter(|it| it.service.is_some()).map(|it| format!("{}. {}", it.title, it.cause)).collect()
+}
+
+#[tokio::test]
+async fn data_without_a_backup_is_listed_and_is_a_note_of_the_doctor() {
+    let world = with_data().await;
+    let (_, listing) = world.get("/swarm/backups").await;
+    assert_eq!(field(&listing["Sources"], "/Name"), ["blog_data", "shop_data", "/srv/blog", "/srv/shop"]);
+    assert_eq!(field(&listing["Sources"], "/Condition"), ["not covered"; 4]);
+    let (_, findings) = world.get("/swarm/doctor").await;
+    let note = findings.as_array().unwrap().iter().find(|finding| finding["Check"] == "backup").unwrap();
+    assert_eq!(note["Severity"], "ok");
+    assert_eq!(note["Message"], "the data in /srv/blog, /srv/shop, blog_data and 1 more never had a backup");
+}
+
+#[tokio::test]
+async fn a_mistake_stores_nothing_and_drops_no_record() {
+    let world = with_sources().await;
+    edit_source(&world, |source| source.snapshots.push(BackupSnapshot::default())).await;
+    let applied = world.store.state().applied();
+    for (path, body) in [
+        ("enable", enable_request("vault")),
+        ("enable", with(enable_request("s3://vault/prod"), "/Schedule", json!("nightly"))),
+        ("run", json!({"Names": ["shop_data", "shop_date"]})),
+        ("verify", json!({"Names": ["blog_data"]})),
+        ("accept", json!({})),
+    ] {
+        assert_eq!(world.post(&format!("/swarm/backups/{path}"), &body).await.0, 400, "{path} {body}");
+    }
+    assert!(enable(&world, enable_request("s3://vault/prd")).await.unwrap_err().contains("--force"));
+    assert_eq!(world.store.state().applied(), applied);
+    enable(&world, with(enable_request("s3://vault/prd"), "/Force", json!(true))).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_user_reaches_only_the_backups_of_its_stack() {
+    let world = with_sources().await;
+    let dialer = Dialer::listen(&world).await;
+    let user = create_user(&world, "olga", of_stack("operator", "shop"), "token").await;
+    edit_source(&world, |source| source.last_backup = failed(&format!("s3://vault/prod refuses {SECRET}"))).await;
+    for selection in [json!({"Names": ["blog_data"]}), json!({"Names": ["state"]}), json!({"Stack": "blog"})] {
+        assert_eq!(dialer.call(&user, "POST /swarm/backups/run", selection).await.0, 400);
+    }
+    let (_, run) = dialer.call(&user, "POST /swarm/backups/run", json!({})).await;
+    let (_, runs) = world.get(&format!("/swarm/backup-runs?id={}", run["ID"].as_str().unwrap())).await;
+    assert_eq!(field(&runs[0]["Steps"], "/Name"), ["shop_data", "images", "state"]);
+    let records = world.store.state().access().audit_log().after(0);
+    let record = records.last().unwrap();
+    assert_eq!([&record.user, &record.action, &record.object, &record.stack], ["olga", "backup.run", "shop_data", "shop"]);
+    for path in ["backups", "backup-runs", "summaries/backups", "summaries/problems"] {
+        let text = dialer.call(&user, &format!("GET /swarm/{path}"), Value::Null).await.1.to_string();
+        assert!(text.contains("shop_data") && !["blog_", "/blog", "vault", SECRET].iter().any(|hidden| text.contains(hidden)), "{text}");
+        let text = world.get(&format!("/swarm/{path}")).await.1.to_string();
+        assert!(!text.contains(SECRET), "{text}");
+    }
+    assert_eq!(dialer.call(&user, "GET /swarm/backups?name=blog_data", Value::Null).await.0, 404);
+}
+
+#[tokio::test]
+async fn an_overdue_or_failed_backup_is_an_alert_without_the_output_of_its_dump() {
+    let world = with_sources().await;
+    world.post("/swarm/alerts/ops", &json!({"URL": "https://hooks.example.com"})).await;
+    assert!(list_alerts(&world).is_empty());
+    let mut settings = (**world.store.state().backups().settings().unwrap()).clone();
+    settings.enabled_at = Some(Timestamp::from_nanos(1));
+    world.put(Object::BackupSettings(Arc::new(settings))).await;
+    edit_source(&world, |source| source.created_at = Timestamp::from_nanos(1)).await;
+    assert_eq!(list_alerts(&world), ["The backup of shop_data on m1 is overdue. No backup exists."]);
+    edit_source(&world, |source| source.last_backup = failed("the dump command exited with 1: wrong password hunter2")).await;
+    assert_eq!(list_alerts(&world), ["The backup of shop_data on m1 has failed. The dump command exited with <redacted>."]);
+    let mut metrics = swarm_metrics::Exposition::default();
+    crate::volumes::add_backup_metrics(&mut metrics, &world.store.state());
+    assert!(metrics.encode().contains("swarm_backup_sources{state=\"failed\"} 1"), "{}", metrics.encode());
+    assert_eq!(world.post("/swarm/backups/disable", &json!({})).await.0, 200);
+    assert!(list_alerts(&world).is_empty());
+}
+
+#[tokio::test]
+async fn shrunk_data_is_an_alert_until_the_loss_is_accepted() {
+    let world = with_sources().await;
+    world.post("/swarm/alerts/ops", &json!({"URL": "https://hooks.example.com"})).await;
+    let held = BackupSnapshot { bytes: 2000, held_below_bytes: Some(1000), ..BackupSnapshot::default() };
+    edit_source(&world, |source| source.snapshots = vec![held, BackupSnapshot::default()]).await;
+    assert!(list_alerts(&world)[0].contains("has shrunk. The size fell from 2kB to 0B"));
+    assert_eq!(world.post("/swarm/backups/accept", &json!({"Names": ["shop_data"]})).await.0, 200);
+    assert!(list_alerts(&world).is_empty());
+}
