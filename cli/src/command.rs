@@ -96,7 +96,7 @@ enum RootCommand {
     /// Move a running Docker swarm to Swarm, on the same hosts
     #[command(override_usage = "[OPTIONS]")]
     Adopt(AdoptArgs),
-    /// Save the state of the swarm to an encrypted file
+    /// Manage backups, or save the state of the swarm to an encrypted file
     #[command(override_usage = "[OPTIONS] FILE|DIRECTORY")]
     Backup(BackupArgs),
     /// Start a swarm from a backup

@@ -55,8 +55,9 @@ pub(crate) async fn check_cluster(api: &Api) -> CliResult {
         findings = fetch_findings(api, "cluster").await;
     }
     let mut findings = findings?;
-    // A service that was broken before says nothing about the hosts.
-    for finding in findings.iter_mut().flatten().filter(|finding| finding.check == Finding::TASKS) {
+    findings.iter_mut().for_each(|findings| findings.retain(|finding| !finding.is_note()));
+    // A service that was broken before says nothing about the hosts, and neither does a backup.
+    for finding in findings.iter_mut().flatten().filter(|finding| finding.check == Finding::TASKS || finding.check.starts_with("backup")) {
         finding.severity = finding.severity.min(Severity::Warning);
     }
     report(findings, false, false).or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
@@ -70,7 +71,7 @@ fn is_settled(finding: &Finding) -> bool {
 fn report(findings: Option<Vec<Finding>>, shows_all: bool, is_json: bool) -> CliResult {
     let mut findings = findings.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?;
     findings.sort_by(|a, b| natural::compare(&a.hostname, &b.hostname));
-    for finding in findings.iter().filter(|finding| shows_all || finding.severity != Severity::Ok) {
+    for finding in findings.iter().filter(|finding| shows_all || finding.severity != Severity::Ok || (finding.is_note() && !is_json)) {
         if is_json {
             print_line(&serde_json::to_string(finding).expect("a finding is plain JSON"))?;
         } else {
@@ -121,7 +122,7 @@ pub(crate) fn format_line(finding: &Finding) -> String {
         None => "cluster",
     };
     let advice = if finding.advice.is_empty() { String::new() } else { format!(" {}.", finding.advice) };
-    let severity = finding.severity.as_str().to_uppercase();
+    let severity = if finding.is_note() { "NOTE".to_owned() } else { finding.severity.as_str().to_uppercase() };
     let message = reword_error(finding.message.trim_end_matches('.'));
     // Errors of other programs may span several lines.
     format!("{severity}: {subject}: {}: {message}.{advice}", finding.check).replace('\n', " ")

@@ -11,7 +11,7 @@ const WORK_FACTOR: u8 = 18;
 /// Takes 4 GiB. A file that demands more counts as damaged.
 const WORK_FACTOR_MAX: u8 = 22;
 
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Debug, Default, PartialEq)]
 pub(super) struct EncryptionFlags {
     /// Encrypt with the passphrase in the first line of this file
     #[arg(long, value_name = "file", conflicts_with_all = ["recipient", "recipients_file"])]

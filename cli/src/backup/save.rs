@@ -4,6 +4,7 @@ use super::chunk_reader::ChunkReader;
 use super::destination::Destination;
 use super::file::write_file;
 use super::keys::EncryptionFlags;
+use super::target::is_target_url;
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
@@ -43,6 +44,12 @@ pub(super) struct SaveArgs {
     args: Vec<String>,
 }
 
+impl SaveArgs {
+    pub(super) fn has_flags(&self) -> bool {
+        self.keep.is_some() || self.every.is_some() || self.encryption != EncryptionFlags::default()
+    }
+}
+
 fn parse_keep(text: &str) -> Result<NonZeroUsize, &'static str> {
     text.parse().map_err(|_| "must be a number of at least 1")
 }
@@ -54,6 +61,9 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 
 pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let target = invocation.one_arg(&args.args)?;
+    if is_target_url(target) {
+        return Err(CliError::new(format!("{target} is not a file: run `swarm backup enable {target} --key-file FILE`")));
+    }
     let failed = |error: CliError| error.context(&format!("could not save the swarm to {target}"));
     let destination = Destination::resolve(target).map_err(|error| failed(error.into()))?;
     if args.keep.is_some() && !destination.is_directory() {

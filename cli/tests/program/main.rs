@@ -2,6 +2,7 @@
 
 mod alerts;
 mod backup;
+mod cluster_backups;
 mod command_line;
 mod commands;
 mod messages;

@@ -1,0 +1,98 @@
+//! `backup ls`: lists all data with the condition of its backups, or the snapshots of one name.
+
+use crate::cli::Cli;
+use crate::command_line::Invocation;
+use crate::error::CliResult;
+use crate::output::warn;
+use crate::query::escape;
+use crate::render::list::{ListFormatArgs, ago, choose_format, print_rows};
+use crate::times::to_seconds_text;
+use std::time::SystemTime;
+use swarm_client::paths;
+use swarm_template::{Formats, Header, Row, human};
+use swarm_types::Timestamp;
+use swarm_types::backup_status::{BackupListing, BackupSettingsStatus, BackupSnapshotStatus, BackupSourceStatus};
+
+const SOURCE_FORMATS: Formats = Formats {
+    table: "table {{.Name}}\t{{.Kind}}\t{{.Node}}\t{{.LastBackup}}\t{{.Size}}\t{{.Snapshots}}\t{{.Status}}",
+    raw: None,
+    raw_quiet: None,
+    quiet: "{{.Name}}",
+};
+const SNAPSHOT_FORMATS: Formats =
+    Formats { table: "table {{.ID}}\t{{.Node}}\t{{.Time}}\t{{.Size}}\t{{.Added}}\t{{.Files}}", quiet: "{{.ID}}", ..SOURCE_FORMATS };
+/// restic prints as many.
+const SHORT_ID_CHARS: usize = 8;
+
+pub(super) async fn run(ListFormatArgs { format, args }: &ListFormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    if args.len() > 1 {
+        return Err(invocation.wrong_args("requires at most 1 argument"));
+    }
+    let format = choose_format(format.as_deref(), "", false);
+    let name = args.concat();
+    let BackupListing { settings, sources } = cli.api.get(&format!("{}?name={}", paths::LIST_BACKUPS, escape(&name))).await?;
+    let header = Header::new([
+        ("ID", "ID"),
+        ("Name", "NAME"),
+        ("Kind", "KIND"),
+        ("Node", "NODE"),
+        ("Time", "TIME"),
+        ("LastBackup", "LAST BACKUP"),
+        ("Size", "SIZE"),
+        ("Added", "ADDED"),
+        ("Files", "FILES"),
+        ("Snapshots", "SNAPSHOTS"),
+        ("Verified", "VERIFIED"),
+        ("Repository", "REPOSITORY"),
+        ("Status", "STATUS"),
+    ]);
+    if !name.is_empty() {
+        let rows = sources.iter().flat_map(|status| status.snapshots.iter().map(move |snapshot| to_snapshot_row(status, snapshot)));
+        return print_rows(&SNAPSHOT_FORMATS, format, false, &header, rows);
+    }
+    print_rows(&SOURCE_FORMATS, format, false, &header, sources.iter().map(to_source_row))?;
+    if format == "table" {
+        warn(&describe_settings(settings));
+    }
+    Ok(())
+}
+
+fn describe_settings(settings: Option<BackupSettingsStatus>) -> String {
+    let Some(BackupSettingsStatus { url, keep, next_run_at: Some(next), .. }) = settings else {
+        return "The swarm takes no backups. See 'swarm backup enable --help'.".to_owned();
+    };
+    let target = if url.is_empty() { url } else { format!(" to {url}") };
+    format!("The next backup{target} starts at {}, and keeps {keep}.", to_seconds_text(next))
+}
+
+fn to_source_row(status: &BackupSourceStatus) -> Row {
+    let BackupSourceStatus { condition, reason, .. } = status;
+    let format_age = |time| ago(time, Timestamp::from_system(SystemTime::now()));
+    to_common_row(status, status.snapshots.first())
+        .column("LastBackup", status.snapshots.first().map_or_else(|| "never".to_owned(), |newest| format_age(newest.time)))
+        .column("Snapshots", status.snapshot_count.to_string())
+        .column("Verified", status.verified_at.map(format_age).unwrap_or_default())
+        .column("Status", if reason.is_empty() { condition.to_string() } else { format!("{condition}: {reason}") })
+}
+
+/// The time keeps its fraction, because `--at` with a rounded time would select the snapshot before.
+fn to_snapshot_row(status: &BackupSourceStatus, snapshot: &BackupSnapshotStatus) -> Row {
+    to_common_row(status, Some(snapshot))
+        .column("ID", String::from_iter(snapshot.id.chars().take(SHORT_ID_CHARS)))
+        .column("Time", snapshot.time.to_string())
+        .column("Files", snapshot.files.to_string())
+}
+
+fn to_common_row(BackupSourceStatus { source, repository, .. }: &BackupSourceStatus, snapshot: Option<&BackupSnapshotStatus>) -> Row {
+    Row::new("formatter.backupContext")
+        .column("Name", source.name.as_str())
+        .column("Kind", source.kind.as_str())
+        .column("Node", source.node.as_str())
+        .column("Repository", repository.as_str())
+        .column("Size", snapshot.map(|snapshot| format_size(snapshot.bytes)).unwrap_or_default())
+        .column("Added", snapshot.map(|snapshot| format_size(snapshot.added_bytes)).unwrap_or_default())
+}
+
+pub(super) fn format_size(bytes: u64) -> String {
+    human::decimal_bytes(bytes as f64)
+}

@@ -1,0 +1,94 @@
+//! `backup run` and `backup verify`: start a run and follow it. The run continues without the client.
+
+use super::list::format_size;
+use crate::cli::Cli;
+use crate::command_line::values;
+use crate::error::{CliError, CliResult};
+use crate::output::{print_line, print_raw, warn};
+use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
+use std::time::{Duration, Instant};
+use swarm_client::paths;
+use swarm_types::BackupRunId;
+use swarm_types::backup_status::{BackupRunStatus, BackupSelection, BackupStepState, BackupStepStatus, StartedBackupRun};
+
+/// Covers an election.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(clap::Args, Debug)]
+pub(super) struct RunArgs {
+    /// Exit immediately instead of waiting for the run to end
+    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    detach: Option<bool>,
+    /// Suppress progress output
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    quiet: Option<bool>,
+    /// Select only the data of this stack
+    #[arg(long, value_name = "string")]
+    stack: Option<String>,
+    #[arg(hide = true)]
+    names: Vec<String>,
+}
+
+/// `path` is that of a backup or of a verification.
+pub(super) async fn start(path: &str, args: &RunArgs, cli: &Cli) -> CliResult {
+    let selection = BackupSelection { names: args.names.iter().cloned().collect(), stack: args.stack.clone().unwrap_or_default() };
+    let StartedBackupRun { id } = cli.api.post(path, &selection).await?;
+    if args.detach.unwrap_or_default() {
+        return print_line(id.as_str());
+    }
+    let run = follow_run(id, args.quiet.unwrap_or_default(), cli).await?;
+    run.warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
+    let (noun, success) =
+        if run.is_verification { ("verification", "The backups are intact.") } else { ("backup", "The backup is complete.") };
+    let failed = run.steps.iter().filter(|step| step.state != BackupStepState::Succeeded);
+    CliError::join(failed.map(|step| CliError::new(format!("the {noun} of {} failed: {}", step.source, step.error))).collect())?;
+    print_line(success)
+}
+
+async fn follow_run(id: BackupRunId, is_quiet: bool, cli: &Cli) -> CliResult<BackupRunStatus> {
+    let mut screen = Screen::for_stdout();
+    let mut drawn = Vec::new();
+    loop {
+        let run = fetch_run(id, cli).await?;
+        // The line of an unchanged step may have scrolled off the screen.
+        let changed = run.steps.iter().filter(|step| !is_quiet && !drawn.contains(*step));
+        for message in changed.filter_map(|step| describe_step(step, run.is_verification)) {
+            print_raw(&screen.draw(&message))?;
+        }
+        if run.ended_at.is_some() {
+            return Ok(run);
+        }
+        drawn = run.steps;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn fetch_run(id: BackupRunId, cli: &Cli) -> CliResult<BackupRunStatus> {
+    let started = Instant::now();
+    loop {
+        match cli.api.get::<Vec<BackupRunStatus>>(&format!("{}?id={id}", paths::LIST_BACKUP_RUNS)).await {
+            Ok(mut runs) => return runs.pop().ok_or_else(|| "the swarm no longer lists the run: see `swarm backup ls`".into()),
+            Err(_) if started.elapsed() < OUTAGE_MAX => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(error) => {
+                warn("The run continues in the cluster. Run 'swarm backup ls' to see its outcome.");
+                return Err(error);
+            }
+        }
+    }
+}
+
+fn describe_step(step: &BackupStepStatus, is_verification: bool) -> Option<ProgressMessage> {
+    let [done, total, added] = [step.done_bytes, step.total_bytes, step.added_bytes].map(format_size);
+    let verb = if is_verification { "reading" } else { "saving" };
+    let text = match step.state {
+        BackupStepState::Waiting => return None,
+        BackupStepState::Running if step.total_bytes > 0 => format!("{verb} {done:>7} of {total}"),
+        BackupStepState::Running if step.done_bytes > 0 => format!("{verb} {done:>7}"),
+        BackupStepState::Running => "preparing".to_owned(),
+        BackupStepState::Succeeded if is_verification => "intact".to_owned(),
+        BackupStepState::Succeeded => format!("saved {total} ({added} new)"),
+        BackupStepState::Failed => "failed".to_owned(),
+    };
+    let id = if step.source.node_id.is_some() { step.source.to_string() } else { step.source.name.clone() };
+    Some(ProgressMessage::Line { id, text, bar: (step.state == BackupStepState::Running).then_some((step.done_bytes, step.total_bytes)) })
+}

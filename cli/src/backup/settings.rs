@@ -1,0 +1,64 @@
+//! `backup enable` and `backup disable`.
+
+use super::key_file::{ensure_key_file, read_key};
+use super::target::resolve_target;
+use crate::cli::Cli;
+use crate::command_line::{Invocation, values};
+use crate::error::CliResult;
+use crate::output::{print_line, warn};
+use crate::times::to_seconds_text;
+use swarm_client::paths;
+use swarm_types::backup_policy::Retention;
+use swarm_types::backup_status::{BackupEnableRequest, BackupListing, BackupSettingsStatus};
+
+#[derive(clap::Args, Debug)]
+pub(super) struct EnableArgs {
+    /// Accept a target that lacks the earlier backups; the swarm then no longer lists them
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    force: Option<bool>,
+    /// Snapshots to keep of each volume (default "last=7,daily=7,weekly=4,monthly=6")
+    #[arg(long, value_name = "string")]
+    keep: Option<Retention>,
+    /// File with the key; a missing one is created
+    #[arg(long, value_name = "file")]
+    key_file: Option<String>,
+    /// Cron expression (default "0 3 * * *")
+    #[arg(long, value_name = "string")]
+    schedule: Option<String>,
+    /// Time zone of the schedule and the retention (default "UTC")
+    #[arg(long, value_name = "string")]
+    timezone: Option<String>,
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let target = resolve_target(invocation.one_arg(&args.args)?)?;
+    let path = args.key_file.as_deref().ok_or_else(|| invocation.flag_error("specify --key-file FILE, which receives or holds the key"))?;
+    let force = args.force.unwrap_or_default();
+    let BackupListing { sources, .. } = cli.api.get(paths::LIST_BACKUPS).await?;
+    // A new file would look like the key of the existing backups.
+    let needs_old_key = !force && sources.iter().any(|source| source.snapshot_count > 0);
+    let is_new_key = !needs_old_key && ensure_key_file(path)?;
+    let key = read_key(path)?;
+    let request =
+        BackupEnableRequest { target, key, schedule: args.schedule.clone(), timezone: args.timezone.clone(), keep: args.keep, force };
+    let response: CliResult<BackupSettingsStatus> = cli.api.post(paths::ENABLE_BACKUPS, &request).await;
+    if is_new_key && response.is_err() {
+        warn(&format!("WARNING: {path} has a new key, which opens no earlier backup. The next attempt with this file uses it."));
+    }
+    let BackupSettingsStatus { url, next_run_at, .. } = response?;
+    if is_new_key {
+        print_line(&format!("Wrote the key to {path}. Keep a copy outside the cluster: nothing can be restored without it."))?;
+    }
+    if !request.target.session_token.is_empty() {
+        warn("WARNING: the AWS credentials are temporary, and the backups fail once they expire. Repeat the command with lasting ones.");
+    }
+    let next = next_run_at.map(|time| format!(" The next one starts at {}.", to_seconds_text(time)));
+    print_line(&format!("Backups to {url} are enabled.{}", next.unwrap_or_default()))
+}
+
+pub(super) async fn disable(cli: &Cli) -> CliResult {
+    let BackupSettingsStatus { url, .. } = cli.api.post(paths::DISABLE_BACKUPS, &()).await?;
+    print_line(&format!("Backups are disabled. The existing ones stay in {url}."))
+}
