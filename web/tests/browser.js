@@ -12,7 +12,7 @@ export const DESKTOP = { width: 1280, height: 800 };
 export const FIRST_SCREEN_BYTES_MAX = 100_000;
 export const ALL_BYTES_MAX = 400_000;
 /** The screens in the navigation of an admin. */
-export const SECTIONS = ["", ..."map alerts stacks services routes nodes networks volumes secrets configs users audit".split(" ")];
+export const SECTIONS = ["", ..."map alerts stacks services routes nodes networks volumes backups secrets configs users audit".split(" ")];
 
 export function launch(...flags) {
   const executablePath = execSync("command -v chromium-headless-shell", { encoding: "utf8" }).trim();

@@ -23,7 +23,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a drain does what its preview says", |cluster| browser::run(cluster, "drain")),
     ("every screen is accessible, and the keyboard searches", |cluster| browser::run(cluster, "screens")),
     ("a viewer and a deployer get only what their roles allow", |cluster| browser::run(cluster, "roles")),
-    ("dialogs run a job, autoscale a service and move a volume", |cluster| browser::run(cluster, "workloads")),
+    ("dialogs run a job, autoscale a service, and move and restore a volume", |cluster| browser::run(cluster, "workloads")),
     ("the page survives an election, a lost quorum and a restart", |cluster| browser::run(cluster, "outages")),
     ("the proxy serves the page and a terminal, and avoids a lost manager", |cluster| browser::run(cluster, "proxy")),
 ];

@@ -88,7 +88,7 @@
       {#if fields.length}
         <div class="columns">
           {#each fields as [name, field]}
-            <div class={["field", { wide: field.type === "lines" }]}>
+            <div class={["field", { wide: field.isWide || field.type === "lines" }]}>
               <div class="row">
                 <label for="field-{name}">{field.label}</label>
                 {#if field.isOptional && fields.length > 1}<small>optional</small>{/if}

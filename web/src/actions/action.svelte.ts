@@ -20,6 +20,7 @@ export interface Field {
   value?: string;
   placeholder?: string;
   isOptional?: boolean;
+  isWide?: boolean;
 }
 
 export interface Change {

@@ -22,13 +22,14 @@ export async function moveVolume({ Name, Node }: VolumeRow): Promise<Action> {
   };
 }
 
-export function cancelMove({ Volumes: [name], Source }: VolumeMoveStatus): Action {
+export function cancelMove({ Volumes: [name], Source, Restore }: VolumeMoveStatus): Action {
+  const operation = Restore ? "restore" : "move";
   return {
-    title: `Stop the move of ${name}`,
-    verb: "Stop the move",
+    title: `Stop the ${operation} of ${name}`,
+    verb: `Stop the ${operation}`,
     preview: () => ({
       effect: `The data and the tasks stay on ${Source}.`,
-      command: command("volume move --cancel", name),
+      command: command(`volume ${operation} --cancel`, name),
       apply: () => call("post", "/swarm/volumes/{id}/cancel-move", { id: name }),
     }),
   };
@@ -36,14 +37,13 @@ export function cancelMove({ Volumes: [name], Source }: VolumeMoveStatus): Actio
 
 export function forgetVolume({ Name, Node, State }: VolumeRow): Action {
   const isAwaited = State === "lost" || State === "unreachable";
-  const restore = Name.startsWith("/") ? "restore the files" : "use `swarm volume import`";
   return {
     title: `Forget ${Name} on ${Node.Name}`,
     verb: "Forget",
     isDestructive: true,
     preview: () => ({
       effect: `Tasks no longer ${isAwaited ? "wait for" : "need the data on"} ${Node.Name}. This deletes nothing on that host.`,
-      warning: isAwaited ? `They start without the data. To start them from a backup, scale them to 0 first and ${restore}.` : "",
+      warning: isAwaited ? "They start without the data. To start them from a backup, use Restore on the page Backups instead." : "",
       command: command("volume forget --node", Node.Name, Name),
       apply: () => call("post", "/swarm/volumes/{id}/forget", { id: Name, query: { node: Node.ID } }),
     }),

@@ -3,12 +3,53 @@
   import { capitalize } from "../lib/format";
 
   const TONES = {
-    good: ["healthy", "running", "ready", "allowed", "connected", "succeeded", "done", "create", "scheduled", "moved", "resolved"],
+    good: [
+      "healthy",
+      "running",
+      "ready",
+      "allowed",
+      "connected",
+      "succeeded",
+      "done",
+      "create",
+      "scheduled",
+      "moved",
+      "resolved",
+      "ok",
+      "restored",
+    ],
     busy: ["updating", "starting", "stopping", "connecting", "deploying", "rolling back", "canary", "update", "moving"],
-    warn: ["degraded", "waiting", "drain", "pause", "unknown", "rolled back", "skipped", "suspended", "left behind", "warning"],
-    bad: ["down", "failed", "lost", "outdated", "unreachable", "disconnected", "denied", "remove", "timed-out", "error"],
+    warn: [
+      "degraded",
+      "waiting",
+      "drain",
+      "pause",
+      "unknown",
+      "rolled back",
+      "skipped",
+      "suspended",
+      "left behind",
+      "warning",
+      "shrunk",
+      "prune failed",
+      "not covered",
+    ],
+    bad: [
+      "down",
+      "failed",
+      "lost",
+      "outdated",
+      "unreachable",
+      "disconnected",
+      "denied",
+      "remove",
+      "timed-out",
+      "error",
+      "overdue",
+      "verification failed",
+    ],
   };
-  const WORDS: Record<string, string> = { drain: "drained", pause: "paused", "timed-out": "timed out" };
+  const WORDS: Record<string, string> = { ok: "saved", drain: "drained", pause: "paused", "timed-out": "timed out" };
 
   let { state }: { state: string } = $props();
   const tone = $derived(Object.entries(TONES).find(([, states]) => states.includes(state))?.[0] ?? "idle");

@@ -1,5 +1,6 @@
 // Lists the screens. To add one, add a row here and a component in `pages/`.
 
+import Archive from "@lucide/svelte/icons/archive";
 import Bell from "@lucide/svelte/icons/bell";
 import Box from "@lucide/svelte/icons/box";
 import Database from "@lucide/svelte/icons/database";
@@ -40,6 +41,7 @@ export const SECTIONS: Section[] = [
   { path: "nodes", title: "Nodes", icon: Server, group: "Resources", page: () => import("../pages/Nodes.svelte") },
   { path: "networks", title: "Networks", icon: Network, page: () => import("../pages/Networks.svelte") },
   { path: "volumes", title: "Volumes", icon: Database, page: () => import("../pages/Volumes.svelte") },
+  { path: "backups", title: "Backups", icon: Archive, page: () => import("../pages/Backups.svelte") },
   { path: "secrets", title: "Secrets", icon: KeyRound, page: () => import("../pages/Payloads.svelte") },
   { path: "configs", title: "Configs", icon: FileText, page: () => import("../pages/Payloads.svelte") },
   { path: "registries", title: "Registries", icon: Package, page: () => import("../pages/Registries.svelte") },

@@ -47,6 +47,7 @@ export default async function ({ logIn, checkAccessibility }) {
     users: "olga",
     audit: "shop_web",
     volumes: "shop-data",
+    backups: "shop-data",
   };
   const offered = await byRole(page, "navigation", "Main")
     .getByRole("link")

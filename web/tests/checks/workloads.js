@@ -1,4 +1,4 @@
-import { createService, runningTasks } from "../cluster.js";
+import { createService, runningTasks, swarm } from "../cluster.js";
 import { byRole, confirm, follow, openDialog, see } from "../page.js";
 
 async function openService(page, name) {
@@ -8,7 +8,7 @@ async function openService(page, name) {
 
 export default async function ({ logIn, checkAccessibility }) {
   await createService("backup", "--schedule @yearly --entrypoint true swarm-test/sleep");
-  await createService("store", "--sticky-volumes --mount src=ledger,dst=/data swarm-test/sleep");
+  await createService("store", "--sticky-volumes --label swarm.backup.max-freeze=60s --mount src=ledger,dst=/data swarm-test/sleep");
   await createService("elastic", "swarm-test/sleep");
   const page = await logIn();
 
@@ -38,4 +38,13 @@ export default async function ({ logIn, checkAccessibility }) {
   await checkAccessibility(page);
   await confirm(await openDialog(page, "Remove"), "Remove");
   await page.getByText("Kept copy").waitFor({ state: "detached" });
+
+  await swarm(`backup enable file://${process.env.HOME}/backups --key-file ${process.env.HOME}/backup.key --schedule @yearly`);
+  await follow(page, "Backups");
+  await confirm(await openDialog(page, "Back up now"), "Back up");
+  await page.getByRole("row", { name: /^state.*Saved/ }).waitFor();
+  await confirm(await openDialog(page, "Restore", { "As a new volume": "old-ledger" }), "Restore");
+  await see(byRole(page, "region", "Restores"), "Restored");
+  await checkAccessibility(page);
+  await swarm("backup disable");
 }
