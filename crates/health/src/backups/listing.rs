@@ -7,9 +7,9 @@ use super::{
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_planner::backups::{Coverage, CoverageGap, next_run_at};
-use swarm_state::{BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, DataLocation, State};
+use swarm_state::{BackupRunKind, BackupSettings, BackupSnapshot, BackupSource, BackupSubject, DataLocation, State};
 use swarm_types::{
-    Finding, NodeId, Timestamp,
+    Finding, ImageSharing, NodeId, Timestamp,
     backup_status::{BackupCondition, BackupListing, BackupSettingsStatus, BackupSnapshotStatus, BackupSourceStatus},
 };
 
@@ -69,7 +69,7 @@ fn describe_source(view: &View, coverage: &Coverage, source: &BackupSource, snap
         None if !takes_backups(&view.state) => (BackupCondition::NotCovered, DISABLED.to_owned()),
         None if is_running => (BackupCondition::Running, String::new()),
         None if source.snapshots.is_empty() => (BackupCondition::Pending, String::new()),
-        None => (BackupCondition::Ok, String::new()),
+        None => find_image_gap(&view.state, source).map_or((BackupCondition::Ok, String::new()), |gap| (BackupCondition::NotCovered, gap)),
     };
     let settings = backups.settings().filter(|_| view.principal.rights.cluster);
     BackupSourceStatus {
@@ -82,6 +82,18 @@ fn describe_source(view: &View, coverage: &Coverage, source: &BackupSource, snap
         snapshots: source.snapshots.iter().rev().take(snapshots_max).map(describe_snapshot).collect(),
         verified_at: source.last_verification.as_ref().filter(|attempt| attempt.failure.is_none()).map(|attempt| attempt.ended_at),
     }
+}
+
+/// A backup has only the images that the nodes share.
+fn find_image_gap(state: &State, source: &BackupSource) -> Option<String> {
+    let cluster = state.cluster().filter(|_| source.subject == BackupSubject::Images)?;
+    if cluster.api.spec.image_sharing == Some(ImageSharing::Off) {
+        return Some("image sharing is off".to_owned());
+    }
+    let is_id = |image: &str| image.len() >= 12 && image.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit());
+    let mut specs = state.services().map(|service| &service.current.spec);
+    let spec = specs.find(|spec| spec.task_template.container_spec.as_ref().is_some_and(|container| is_id(&container.image)))?;
+    Some(format!("service {} names its image by an id", spec.name))
 }
 
 fn describe_snapshot(&BackupSnapshot { ref id, time, files, bytes, added_bytes, .. }: &BackupSnapshot) -> BackupSnapshotStatus {
