@@ -68,6 +68,7 @@ pub struct SavedImage {
     pub name: String,
     /// A tag may name one image per architecture. Empty for a digest.
     pub architecture: String,
+    pub config_digest: String,
     /// The bytes of the archive that describe the image.
     pub description: std::ops::Range<u64>,
 }

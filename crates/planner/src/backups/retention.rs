@@ -27,6 +27,8 @@ pub(super) fn add_snapshot(source: &mut BackupSource, new: BackupSnapshot, reten
     {
         source.snapshots.iter_mut().for_each(|snapshot| snapshot.held_below_bytes = snapshot.held_below_bytes.or(Some(bytes - bytes / 10)));
     }
+    // A backup of unchanged images confirms the last snapshot.
+    source.snapshots.retain(|snapshot| snapshot.id != new.id);
     source.snapshots.push(new);
     let mut kept = BTreeSet::new();
     for (period, count) in retention.counts() {

@@ -3,6 +3,7 @@
 use super::{
     archive::{ArchiveWriter, ImageDescription, digest_of, list_layers},
     parts::{PartStream, decode_transfer, read_json},
+    saved::SavedArchive,
     selection::{ImageOrigin, ImageUse, SelectedImage, list_used_images, query_for, select_origins},
 };
 use crate::node_streams::NodeStreams;
@@ -10,7 +11,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
     io::{self, Write as _},
-    ops::Range,
     sync::atomic::AtomicU64,
 };
 use swarm_protocol::images::{ImageManifest, ImageName, ImagePart, ImageRequest};
@@ -28,7 +28,7 @@ const ARCHIVE_NAME: &str = "images.tar";
 const CONCURRENT_SEARCHES_MAX: usize = 8;
 
 impl NodeStreams {
-    /// Dropping the future ends the process, and leaves no partial snapshot.
+    /// Returns the last snapshot again if no image has changed. Dropping the future ends the process, and leaves no partial snapshot.
     pub(in crate::node_streams) async fn back_up_images(
         &self,
         repository: Repository,
@@ -37,6 +37,12 @@ impl NodeStreams {
     ) -> Result<(Snapshot, Vec<SavedImage>), VolumeError> {
         let state = self.store.state();
         let mut images = select_images(self, &state).await?;
+        if let Some(archive) = SavedArchive::newest(&state)
+            && is_unchanged(self, &images, archive.images()).await
+            && let Some(snapshot) = archive.confirm().await
+        {
+            return Ok((Snapshot { time, added_bytes: 0, ..snapshot }, archive.images().to_vec()));
+        }
         let transfer = Transfer::SaveStream { name: ARCHIVE_NAME.to_owned(), labels: Labels::new() };
         let job =
             Job::Manager(Box::new(repository), Box::new(Operation::Local(Access::Append { time, hostname: String::new() }, transfer)));
@@ -66,6 +72,30 @@ pub(super) async fn select_images<'a>(streams: &NodeStreams, state: &'a State) -
     stream::iter(searches).buffered(CONCURRENT_SEARCHES_MAX).try_concat().await
 }
 
+/// Reads no layer. An error counts as a change, and the new archive then reports it.
+pub(super) async fn is_unchanged(streams: &NodeStreams, images: &[SelectedImage<'_>], saved: &[SavedImage]) -> bool {
+    let mut unchanged = 0;
+    for image in images {
+        let name = image.name.to_string();
+        let before = saved.iter().find(|saved| saved.name == name && saved.architecture == image.architecture);
+        if before.is_some() && image.name.digest().is_some() {
+            unchanged += 1;
+            continue;
+        }
+        for origin in &image.origins {
+            match read_manifest(streams, &image.name, *origin).await {
+                Ok(None) => {}
+                Ok(Some(manifest)) if before.is_some_and(|before| before.config_digest == digest_of(&manifest.config)) => {
+                    unchanged += 1;
+                    break;
+                }
+                _ => return false,
+            }
+        }
+    }
+    unchanged == saved.len()
+}
+
 /// Returns `None` if an origin has failed and was dropped. The caller then starts a new archive.
 pub(super) async fn write_archive(
     streams: &NodeStreams,
@@ -75,9 +105,9 @@ pub(super) async fn write_archive(
     let mut saved = Vec::new();
     for image in images {
         while let Some(&origin) = image.origins.front() {
-            match copy_image(streams, &image.name, origin, &mut archive).await {
-                Ok(Some(description)) => {
-                    saved.push(SavedImage { name: image.name.to_string(), architecture: image.architecture.clone(), description });
+            match copy_image(streams, image, origin, &mut archive).await {
+                Ok(Some(copied)) => {
+                    saved.push(copied);
                     break;
                 }
                 Ok(None) => _ = image.origins.pop_front(),
@@ -103,17 +133,14 @@ fn drop_failed_origin(state: &State, image: &mut SelectedImage<'_>, mut error: V
     if image.origins.is_empty() && !is_dispensable { Err(error) } else { Ok(()) }
 }
 
-/// Returns `None` and writes nothing if the config has another digest. The node then has a copy of a registry's image.
+/// Writes nothing if the origin has no manifest.
 async fn copy_image(
     streams: &NodeStreams,
-    name: &ImageName,
+    SelectedImage { name, architecture, .. }: &SelectedImage<'_>,
     origin: ImageOrigin<'_>,
     archive: &mut ArchiveWriter<'_>,
-) -> Result<Option<Range<u64>>, VolumeError> {
-    let manifest: ImageManifest = read_json(open_part(streams, name, origin, ImagePart::Manifest).await?).await?;
-    if name.digest().is_some_and(|digest| digest != digest_of(&manifest.config)) {
-        return Ok(None);
-    }
+) -> Result<Option<SavedImage>, VolumeError> {
+    let Some(manifest) = read_manifest(streams, name, origin).await? else { return Ok(None) };
     let forces_export = matches!(origin, ImageOrigin::Node { forces_export: true, .. });
     let mut layers = Vec::new();
     for (diff_id, size) in list_layers(&manifest)? {
@@ -126,7 +153,15 @@ async fn copy_image(
         };
         layers.push((diff_id, range));
     }
-    archive.add_image(name, &ImageDescription { config: manifest.config, layers }).await.map(Some)
+    let config_digest = digest_of(&manifest.config);
+    let description = archive.add_image(name, &ImageDescription { config: manifest.config, layers }).await?;
+    Ok(Some(SavedImage { name: name.to_string(), architecture: architecture.clone(), config_digest, description }))
+}
+
+/// Returns `None` if the config has another digest than the name. The node then has a copy of a registry's image.
+async fn read_manifest(streams: &NodeStreams, name: &ImageName, origin: ImageOrigin<'_>) -> Result<Option<ImageManifest>, VolumeError> {
+    let manifest: ImageManifest = read_json(open_part(streams, name, origin, ImagePart::Manifest).await?).await?;
+    Ok(name.digest().is_none_or(|digest| digest == digest_of(&manifest.config)).then_some(manifest))
 }
 
 async fn open_part(streams: &NodeStreams, name: &ImageName, origin: ImageOrigin<'_>, part: ImagePart) -> Result<PartStream, VolumeError> {

@@ -14,7 +14,7 @@ use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, BackupSubject, S
 use swarm_types::{NodeId, Platform};
 use swarm_volumes::{
     VolumeError,
-    backup::{Access, BackupProcess, Job, Operation, Repository, Transfer, program_path},
+    backup::{Access, BackupProcess, Job, Operation, Repository, Snapshot, Transfer, program_path},
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -64,6 +64,10 @@ impl<'a> SavedArchive<'a> {
         self.images_named(name).find(|image| swarm_planner::runs_on(&required(image), platform))
     }
 
+    pub(super) fn images(self) -> &'a [SavedImage] {
+        &self.source.images
+    }
+
     pub(super) fn images_named(self, name: &ImageName) -> impl Iterator<Item = &'a SavedImage> + use<'a> {
         let name = name.to_string();
         self.source.images.iter().filter(move |image| image.name == name)
@@ -83,10 +87,7 @@ impl<'a> SavedArchive<'a> {
     /// Dropping the stream ends the process.
     async fn read(self, range: Range<u64>) -> Result<PartStream, VolumeError> {
         let permit = READ_PERMITS.acquire().await.expect("the semaphore stays open");
-        let BackupSettings { target, key, .. } = self.settings.clone();
-        let repository = Repository { target, key, path: self.source.repository.clone(), is_read_only: true };
-        let operation = Operation::Local(Access::Read { snapshot: self.snapshot.id.clone() }, Transfer::RestoreRange(range));
-        let process = BackupProcess::start(&program_path()?, &Job::Manager(Box::new(repository), Box::new(operation)), None)?;
+        let process = self.start_process(Transfer::RestoreRange(range))?;
         let guard = process.cancel_guard()?;
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         tokio::task::spawn_blocking(move || {
@@ -103,6 +104,27 @@ impl<'a> SavedArchive<'a> {
             let _ = &guard;
         });
         Ok(chunks.boxed())
+    }
+
+    /// Returns the snapshot if the target still has it, and no verification has found damage. A new snapshot repairs both.
+    pub(super) async fn confirm(self) -> Option<Snapshot> {
+        if self.source.last_verification.as_ref().is_some_and(|attempt| attempt.failure.is_some()) {
+            return None;
+        }
+        let describe = async {
+            let process = self.start_process(Transfer::Describe)?;
+            let _guard = process.cancel_guard()?;
+            let report = tokio::task::spawn_blocking(move || process.wait(&mut io::sink(), &mut |_| {}));
+            report.await.map_err(io::Error::other)??.into_snapshot()
+        };
+        describe.await.inspect_err(|error| tracing::info!(%error, "could not find the last backup of the images; saving them again")).ok()
+    }
+
+    fn start_process(self, transfer: Transfer) -> Result<BackupProcess, VolumeError> {
+        let BackupSettings { target, key, .. } = self.settings.clone();
+        let repository = Repository { target, key, path: self.source.repository.clone(), is_read_only: true };
+        let operation = Operation::Local(Access::Read { snapshot: self.snapshot.id.clone() }, transfer);
+        BackupProcess::start(&program_path()?, &Job::Manager(Box::new(repository), Box::new(operation)), None)
     }
 }
 

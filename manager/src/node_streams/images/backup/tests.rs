@@ -1,7 +1,7 @@
 use super::{
     archive::{ArchiveWriter, ImageDescription, digest_of},
     backup_source_id,
-    save::{select_images, write_archive},
+    save::{is_unchanged, select_images, write_archive},
     selection::ImageOrigin,
 };
 use crate::{
@@ -128,7 +128,7 @@ async fn empty_nodes_get_the_saved_image_and_do_not_push_it_out() {
     };
     let source = BackupSource {
         snapshots: vec![BackupSnapshot::default()],
-        images: vec![SavedImage { name: pinned(), architecture: String::new(), description: 0..1 }],
+        images: vec![SavedImage { name: pinned(), architecture: String::new(), config_digest: String::new(), description: 0..1 }],
         ..BackupSource::new(BackupSourceId::from_random([1; 16]), BackupSubject::Images, NOW)
     };
     let streams = cluster(&[&pinned()], &[], vec![Object::BackupSettings(settings.into()), Object::BackupSource(source.into())]);
@@ -140,4 +140,16 @@ async fn empty_nodes_get_the_saved_image_and_do_not_push_it_out() {
     assert_eq!((offer.node, offer.is_trusted), (backup_source_id(), false));
     let fetch = FetchImageRequest { source: offer.node, name, grant: None, part: ImagePart::Manifest, service: None };
     assert!(streams.fetch_image(node(2), fetch).await.unwrap_err().message.starts_with("no task of this node has the image"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_new_or_removed_image_or_a_moved_tag_needs_a_new_archive() {
+    let streams = cluster(&[&pinned(), "blog", &format!("redis@{}", digest_of("a manifest"))], &[(1, LAYER)], vec![]);
+    let state = streams.store.state();
+    let images = select_images(&streams, &state).await.unwrap();
+    let (mut saved, _) = save(&streams).await.unwrap();
+    assert!(is_unchanged(&streams, &images, &saved).await);
+    assert!(!is_unchanged(&streams, &images, &saved[..1]).await && !is_unchanged(&streams, &images[1..], &saved).await);
+    saved[0].config_digest = digest_of("an earlier build");
+    assert!(!is_unchanged(&streams, &images, &saved).await);
 }
