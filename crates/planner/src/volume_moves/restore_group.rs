@@ -80,17 +80,21 @@ impl<'a> RestoreGroup<'a> {
 
     /// Returns the data that must have one age. A job or a reader connects no volumes, because it often mounts those of many services.
     pub(super) fn written_with(self, name: &str) -> BTreeSet<String> {
-        self.connected_data(name, |user, it| !it.mount.read_only && user.service.job.is_none())
+        // A dump is not frozen with other volumes, and may not be restorable in place.
+        let is_dump = |name: &str| self.backup(name).and_then(|source| source.snapshots.last()).is_some_and(|last| last.is_dump);
+        self.connected_data(name, |user, it| !it.mount.read_only && user.service.job.is_none() && !is_dump(&it.name))
     }
 
     fn connected_data(self, name: &str, connects: impl Fn(&UsingSlot<'_>, &SlotMount<'_>) -> bool) -> BTreeSet<String> {
         let mut names = BTreeSet::from([name.to_owned()]);
+        let has_copy = self.copy(name).is_some();
+        let is_forgotten = |other: &str| has_copy && self.state.volumes().named(other).is_some() && self.copy(other).is_none();
         let mut unvisited = vec![name.to_owned()];
         while let Some(name) = unvisited.pop() {
             for user in self.users(&name) {
                 let mounted = Vec::from_iter(user.mounts.iter().filter(|mount| connects(&user, mount)).map(|mount| &mount.name));
                 for &other in mounted.iter().filter(|_| mounted.contains(&&name)) {
-                    let has_backup = self.backup(other).is_some();
+                    let has_backup = self.backup(other).is_some() && !is_forgotten(other);
                     // A path such as `/var/log` relates no two services.
                     if (has_backup || self.copy(other).is_some()) && names.insert(other.clone()) && (has_backup || !is_bind_path(other)) {
                         unvisited.push(other.clone());
@@ -105,11 +109,7 @@ impl<'a> RestoreGroup<'a> {
     pub(super) fn choose_snapshot(self, name: &str, restored: &BTreeSet<String>, at: Option<Timestamp>) -> Option<RestoredSnapshot> {
         let source = self.backup(name)?;
         let others = Vec::from_iter(self.written_with(name).intersection(restored).filter_map(|other| self.backup(other)));
-        let is_complete = |snapshot: &&BackupSnapshot| {
-            // A dump has its own time.
-            let mut frozen = others.iter().filter(|other| !snapshot.is_dump && other.snapshots.last().is_some_and(|last| !last.is_dump));
-            frozen.all(|other| other.snapshots.iter().any(|it| it.time == snapshot.time))
-        };
+        let is_complete = |snapshot: &&BackupSnapshot| others.iter().all(|other| other.snapshots.iter().any(|it| it.time == snapshot.time));
         let mut candidates = source.snapshots.iter().rev().filter(|snapshot| at.is_none_or(|at| is_taken_by(snapshot, at)));
         let BackupSnapshot { id, time, bytes, .. } = candidates.clone().find(is_complete).or_else(|| candidates.next())?;
         Some(RestoredSnapshot { repository: source.repository.clone(), id: id.clone(), taken_at: *time, bytes: *bytes })

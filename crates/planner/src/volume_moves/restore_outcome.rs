@@ -88,8 +88,8 @@ pub(crate) fn fail_restore(records: &mut VolumeRecords<'_>, state: &State, movin
         // The same host may have joined again, with newer files.
         recovery.is_manual |= hostname == target;
         recovery.obstacle = format!(
-            "could not be restored on node {target} ({error}): try again with `swarm volume restore`, \
-             or accept the files of a node with `swarm volume adopt`"
+            "is not back on node {target} ({error}): try again with `swarm volume restore`, \
+             accept the files of a node with `swarm volume adopt`, or start empty with `swarm volume forget`"
         );
     });
     let is_in_place = moving.source == moving.target && moving.restore.as_ref().is_some_and(|restore| restore.kind == RestoreKind::Replace);

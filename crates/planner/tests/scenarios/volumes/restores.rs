@@ -266,7 +266,7 @@ fn a_failed_recovery_tries_each_node_once_and_none_after_the_former_host() {
     assert_eq!(recover(&mut world), "data@n1#1 to n4");
     end_pass(&mut world, Err("no space"));
     assert_eq!(recover(&mut world), "");
-    assert_waits(&mut world, "db.1", "volume data could not be restored on node n4 (no space)");
+    assert_waits(&mut world, "db.1", "volume data is not back on node n4 (no space)");
     world.add_node("n5");
     world.add_node("n6");
     world.edit_node("n6", |node| node.api.description.hostname = "n1".into());
@@ -286,4 +286,15 @@ fn concurrent_recoveries_do_not_overcommit_a_node() {
     world.down("n2");
     world.add_node("n3");
     assert_eq!(recover(&mut world).matches("to n3").count(), 1);
+}
+
+#[test]
+fn a_forgotten_volume_does_not_hold_back_the_others_of_its_task() {
+    let mut world = saved(World::with_nodes(2).service_with("db", 1, sticky("data damaged")));
+    world.down("n1");
+    world.settle();
+    world.commit(Actor::Operator, forget_volume(&world.state, "damaged", "").unwrap());
+    assert_eq!(restore(&mut world, of("data"), ""), "data@n1#1 to n2");
+    complete(&mut world);
+    assert_eq!(location(&mut world, "db.1"), "n2");
 }
