@@ -44,4 +44,4 @@ pub use principal::{Denial, InvalidCredential, Principal, PrincipalName, credent
 pub use quota::{check_quota, stack_usage};
 pub use registry_logins::{check_login_scope, login_for_lookup, login_for_service, login_for_template};
 pub use scaling::scaled_spec;
-pub use view::{REDACTED, View};
+pub use view::{REDACTED, RESTORE_FAILURE, View};

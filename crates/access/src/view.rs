@@ -6,10 +6,15 @@ use swarm_state::{Key, Network, Service, State, Task};
 use swarm_types::{
     Labels, Node, NodeDescription, NodeSpec, NodeStatus, PayloadSpec, TaskSpec, TaskStatus,
     access::{GrantKind, Right, UserRole, stack_of},
+    backup::BackupLocation,
 };
 
 /// Replaces the value of an environment variable.
 pub const REDACTED: &str = "<redacted>";
+/// Starts the error of a restore, also within that of a task. It may quote the target of the backups.
+pub const RESTORE_FAILURE: &str = "could not restore";
+/// A shorter access key ID is the name of a user, such as `backup`, which also occurs in plain sentences.
+const CREDENTIAL_CHARS_MIN: usize = 16;
 /// After these words, the error of a task or a backup quotes a value that needs the right.
 /// They are those of the agent, the engine and the runtime.
 const QUOTING_ERRORS: [(&str, Right); 8] = [
@@ -124,6 +129,30 @@ impl View {
         if let Some(end) = quotes.chain(holder).filter_map(|words| Some(error.find(words)? + words.len())).min() {
             error.replace_range(end.., &format!(" {REDACTED}"));
         }
+        if let Some(start) = error.find(RESTORE_FAILURE) {
+            let cause = self.redact_backup_target(error.split_off(start));
+            error.push_str(&cause);
+        }
+    }
+
+    /// Hides the credentials of the backups, and their target from a client of named stacks.
+    #[must_use]
+    pub fn redact_backup_target(&self, error: String) -> String {
+        let Some(target) = self.state.backups().settings().map(|settings| &settings.target) else { return error };
+        if !self.principal.rights.cluster {
+            let address = match target.location() {
+                Ok(BackupLocation::Directory(path)) => path,
+                _ => "://",
+            };
+            if error.contains(address) {
+                return "the target of the backups has a fault, which an admin of the cluster can read".to_owned();
+            }
+        }
+        // The error of an S3 service may repeat the headers of the request.
+        [&target.session_token, &target.access_key_id]
+            .into_iter()
+            .filter(|credential| credential.len() >= CREDENTIAL_CHARS_MIN)
+            .fold(error, |error, credential| error.replace(credential.as_str(), REDACTED))
     }
 
     /// Whether the error quotes a private value. It must then keep the words by which [`Self::redact_error`] finds it.

@@ -104,7 +104,7 @@ impl MoveJob {
 
     async fn copy_volumes(&self, moving: &VolumeMove) -> Result<(), String> {
         let is_final = moving.phase == MovePhase::Finishing;
-        let verb = if moving.restore.is_some() { "restore" } else { "copy" };
+        let failure = if moving.restore.is_some() { swarm_access::RESTORE_FAILURE } else { "could not copy" };
         let mut interruptions = 0;
         let mut interrupted_at = None;
         for order in self.orders(moving) {
@@ -112,7 +112,7 @@ impl MoveJob {
                 interruptions += 1;
                 let is_late = is_final && interrupted_at.get_or_insert_with(Instant::now).elapsed() > FINAL_RETRY_PERIOD;
                 if matches!(error, CopyError::Refused(_)) || interruptions > INTERRUPTIONS_MAX || is_late {
-                    return Err(format!("could not {verb} {}: {error}", order.volume));
+                    return Err(format!("{failure} {}: {error}", order.volume));
                 }
                 tracing::info!(volume = order.volume, %error, "the copy of a volume was interrupted; retrying");
                 sleep(RETRY_DELAY).await;

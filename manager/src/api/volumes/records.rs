@@ -38,6 +38,7 @@ pub(in crate::api) fn list_uses(_: &Context, request: &ApiRequest, view: &View) 
 pub(in crate::api) fn list_moves(context: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     let moves = view.state.volumes().moves().filter(|stored| shows_move(view, stored));
     let mut moves: Vec<_> = moves.map(|stored| move_status(&view.state, stored, context.move_progress.copied_bytes(stored.id))).collect();
+    moves.iter_mut().for_each(|status| view.redact_error(&mut status.error));
     moves.sort_by_key(|status| status.started_at);
     json(StatusCode::OK, &moves)
 }
@@ -78,7 +79,9 @@ pub(in crate::api) async fn cancel(context: &Context, request: &ApiRequest) -> A
         if !shows_move(view, cancelled) {
             return Err(VolumeError::NotMoving(request.target.clone()).into());
         }
-        Ok(WritePlan { detail: request.target.clone(), ..WritePlan::new(changes, move_status(&view.state, cancelled, 0)) })
+        let mut status = move_status(&view.state, cancelled, 0);
+        view.redact_error(&mut status.error);
+        Ok(WritePlan { detail: request.target.clone(), ..WritePlan::new(changes, status) })
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
 }

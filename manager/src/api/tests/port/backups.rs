@@ -141,3 +141,34 @@ async fn shrunk_data_is_an_alert_until_the_loss_is_accepted() {
     assert_eq!(world.post("/swarm/backups/accept", &json!({"Names": ["shop_data"]})).await.0, 200);
     assert!(list_alerts(&world).is_empty());
 }
+
+#[tokio::test]
+async fn a_deployer_restores_only_its_own_volume_on_its_own_node() {
+    let world = with_sources().await;
+    world.worker(2, "w2").await;
+    edit_source(&world, |source| source.snapshots.push(BackupSnapshot::default())).await;
+    let dialer = Dialer::listen(&world).await;
+    let dana = create_user(&world, "dana", of_stack("deployer", "shop"), "token").await;
+    let bob = create_user(&world, "bob", of_stack("deployer", "blog"), "token").await;
+    for (user, action, expected) in [
+        (&bob, "restore?as=blog_copy", 404),
+        (&dana, "restore?as=blog_copy", 403),
+        (&dana, "restore?as=shop_copy&node=w2", 403),
+        (&dana, "restore?at=yesterday", 400),
+        (&dana, "restore", 200),
+        (&dana, "restore?as=shop_copy", 403),
+        (&bob, "cancel-move", 400),
+    ] {
+        let (status, body) = dialer.call(user, &format!("POST /swarm/volumes/shop_data/{action}"), Value::Null).await;
+        assert_eq!(status, expected, "{action}: {body}");
+    }
+    let state = world.store.state();
+    let records = state.access().audit_log().after(0);
+    assert!(records.iter().any(|it| [&it.user, &it.action, &it.object, &it.stack] == ["dana", "volume.restore", "shop_data", "shop"]));
+    let error = format!("{} shop_data: s3://vault/prod refuses {SECRET}", swarm_access::RESTORE_FAILURE);
+    let changes = swarm_planner::end_copy_pass(&state, state.volumes().moves().next().unwrap(), Err(error), crate::now());
+    world.store.propose(Batch { by: swarm_types::Actor::Planner, guards: Vec::new(), changes }).await.unwrap();
+    assert_eq!(dialer.call(&bob, "GET /swarm/volume-moves", Value::Null).await.1, json!([]));
+    let text = dialer.call(&dana, "GET /swarm/volume-moves", Value::Null).await.1.to_string();
+    assert!(text.contains("shop_data") && !text.contains("vault") && !text.contains(SECRET), "{text}");
+}
