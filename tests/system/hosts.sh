@@ -10,9 +10,6 @@ cd "$(dirname "$0")/../.."
 package=$(echo "$package_dir"/swarm_*.deb)
 programs=$work/first/usr/bin
 
-swarm() { laptop swarm "$@"; }
-host() { swarm host "$@" </dev/null || fail "swarm host $*"; }
-same() { [ "$2" = "$3" ] && echo "ok: $1" || fail "$1: '$2' is not '$3'"; }
 nodes() { swarm host ls --format '{{.Hostname}} {{.Role}} {{.Status}} {{.Availability}} {{.Note}}' | xargs; }
 three_managers='h1 Manager Ready Active h2 Manager Ready Active h3 Manager Ready Active'
 units() { on_all 'systemctl show --value --property InvocationID swarm-agent swarm-manager docker'; }

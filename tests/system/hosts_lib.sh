@@ -95,6 +95,9 @@ init_of() { pgrep --parent "$(cat "$work/h$1/pid")" --exact systemd; }
 on() { nsenter --all --target "$(init_of "$1")" env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin sh -ec "$2"; }
 on_all() { for each in $numbers; do on "$each" "$1" || return; done; }
 laptop() { nsenter --net=/run/netns/laptop env -i HOME="$work" PATH="$work/bin:$programs:$PATH" "$@"; }
+swarm() { laptop swarm "$@"; }
+host() { swarm host "$@" </dev/null || fail "swarm host $*"; }
+same() { [ "$2" = "$3" ] && echo "ok: $1" || fail "$1: '$2' is not '$3'"; }
 
 # Process ids repeat in each PID namespace, so they cannot name the control group.
 group=swarm-hosts-${work##*.}

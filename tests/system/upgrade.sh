@@ -1,8 +1,9 @@
 #!/bin/sh
-# Runs the scenario `upgrade` with two different builds. usage: upgrade.sh [REV]
+# Runs the scenario `upgrade` with two different builds. usage: upgrade.sh [REV | --check]
 #
 # With REV it upgrades from that revision to this tree. Without REV it upgrades from this tree to a copy that is patched like a next
 # release: higher versions, new fields, new session messages and a label behind the version gate. target/upgrade keeps that other build.
+# With REV, host_upgrade.sh follows. --check only tests that the patches still apply.
 #
 # SWARM_UPGRADE_FROM names a directory with finished programs to start from, such as usr/bin of a release's archive.
 # SWARM_UPGRADE_TO names the simulated release of an earlier run. SWARM_BIN_DIR names a finished build of this tree.
@@ -29,6 +30,7 @@ add_field() {
 }
 
 patch_next_release() {
+	git ls-files -z --cached --others --exclude-standard | tar -cf - --null --ignore-failed-read -T - | tar -xf - -C "$scratch"
 	messages=crates/protocol/src/session/mod.rs
 	minor=$(sed -n 's/^version = "[0-9]*\.\([0-9]*\)\..*/\1/p' Cargo.toml)
 	edit Cargo.toml '^\(version = "[0-9]*\)\..*' "\\1.$((minor + 1)).0\""
@@ -38,8 +40,8 @@ patch_next_release() {
 	add_field $messages AssignedTask
 	add_field crates/protocol/src/control.rs ManagerStatus
 	add_field crates/protocol/src/raft.rs MemberStatus
-	add_field crates/state/src/objects.rs Service
-	add_field crates/state/src/objects.rs Task
+	add_field crates/state/src/objects/service.rs Service
+	add_field crates/state/src/objects/task.rs Task
 	edit crates/types/src/extensions/mod.rs '^const LABELS: .*' \
 		'& Label { name: "swarm.next", since: Release::CURRENT, expected: "any text", parse: |_, _| Some(()) },'
 
@@ -58,22 +60,31 @@ build_other() {
 	(cd "$target" && tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' debug/.fingerprint debug/build debug/deps/lib* \
 		debug/deps/*.d) | tar -xf - -C "$scratch/target"
 	# One small test and xtask select the features and the options of `build_programs`.
-	(cd "$scratch" && CARGO_INCREMENTAL=0 cargo build --profile test --workspace --target-dir target --test stack --bin xtask \
-		--bin swarm-agent --bin swarm-manager)
-	install -D -t "$target/upgrade" "$scratch/target/debug/swarm-agent" "$scratch/target/debug/swarm-manager"
+	(cd "$scratch" && CARGO_INCREMENTAL=0 cargo build --profile test --workspace --target-dir target --test stack --bin xtask --bin 'swarm*')
+	rm -rf "$target/upgrade"
+	find "$scratch/target/debug" -maxdepth 1 -name 'swarm*' -executable -exec install -D -t "$target/upgrade" {} +
 }
 
+if [ "${1:-}" = --check ]; then
+	patch_next_release
+	exit
+fi
 [ "${SWARM_BIN_DIR:-}" ] || build_programs
+programs=${SWARM_BIN_DIR:-$target/debug}
 if [ "${1:-}" ]; then
-	git archive "$1" | tar -xf - -C "$scratch"
-	build_other
-	export SWARM_UPGRADE_FROM="$target/upgrade"
+	sh scripts/setup.sh systemd
+	sh examples/images.sh --make postgres
+	if [ ! "${SWARM_UPGRADE_FROM:-}" ]; then
+		git archive "$1" | tar -xf - -C "$scratch"
+		build_other
+	fi
+	export SWARM_UPGRADE_FROM="${SWARM_UPGRADE_FROM:-$target/upgrade}"
 else
 	if [ ! "${SWARM_UPGRADE_TO:-}" ]; then
-		git ls-files -z --cached --others --exclude-standard | tar -cf - --null --ignore-failed-read -T - | tar -xf - -C "$scratch"
 		patch_next_release
 		build_other
 	fi
 	export SWARM_UPGRADE_TO="${SWARM_UPGRADE_TO:-$target/upgrade}" SWARM_UPGRADE_LABEL=swarm.next
 fi
-sh scripts/isolated.sh "${SWARM_BIN_DIR:-$target/debug}/cluster-tests" upgrade:
+sh scripts/isolated.sh "$programs/cluster-tests" upgrade:
+[ ! "${1:-}" ] || sh tests/system/host_upgrade.sh "$SWARM_UPGRADE_FROM" "$programs"
