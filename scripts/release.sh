@@ -53,7 +53,7 @@ git worktree add --quiet --detach "$work"
 	cargo update --quiet --workspace
 	git commit --quiet --all --message "release: set the version to $version"
 	# A release never packs binaries that were built elsewhere.
-	env -u SWARM_BIN_DIR make packages
+	env -u SWARM_BIN_DIR make packages ARCH=all
 	MINUTES='' PACKAGES=target/packages sh scripts/test_long.sh
 	cd target/packages
 	sha256sum -- *.deb *.rpm *.tar.gz >SHA256SUMS

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 [ "${SWARM_ISOLATED:-}" ] || exec sh scripts/isolated.sh sh tests/system/guests.sh
 . tests/system/guests_lib.sh
 
-dpkg-deb --extract "$package_dir"/swarm_*.deb "$work/package"
+dpkg-deb --extract "$package" "$work/package"
 programs=$work/package/usr/bin:$roots/../tools/newest-docker/client
 stall_seconds=90
 # After this time the other managers would declare the node down.

@@ -7,7 +7,6 @@ cd "$(dirname "$0")/../.."
 [ "${SWARM_ISOLATED:-}" ] || exec sh scripts/isolated.sh sh tests/system/hosts.sh
 . tests/system/hosts_lib.sh
 
-package=$(echo "$package_dir"/swarm_*.deb)
 programs=$work/first/usr/bin
 
 nodes() { swarm host ls --format '{{.Hostname}} {{.Role}} {{.Status}} {{.Availability}} {{.Note}}' | xargs; }

@@ -6,6 +6,8 @@
 with_cgroup2='umount -R /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup'
 group=swarm-systemd-$$
 package_dir=$(realpath -m "${PACKAGES:-target/packages}")
+# A release also has the packages of other machines.
+package=$(echo "$package_dir"/swarm_*_"$(dpkg --print-architecture)".deb)
 nspawn=
 root=
 
@@ -27,7 +29,7 @@ boot() {
 	shift
 	[ $# -eq 0 ] || DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --root "$root" --mount-proc \
 		sh -c "apt-get update && apt-get install --yes --no-install-recommends $*" >"$root/apt.log" 2>&1 || fail "$(tail "$root/apt.log")"
-	cp "$package_dir"/* "$root/root/"
+	cp "$package" "$package_dir"/*"$(uname -m)".* "$root/root/"
 	cp "$(command -v busybox)" "$root/busybox"
 	SYSTEMD_NSPAWN_API_VFS_WRITABLE=1 unshare --mount sh -c "$with_cgroup2 && mkdir /sys/fs/cgroup/$group &&
 		echo 0 >/sys/fs/cgroup/$group/cgroup.procs && exec systemd-nspawn --boot --directory '$root' --private-network --capability=all \
