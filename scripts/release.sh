@@ -62,4 +62,4 @@ commit=$(git -C "$work" rev-parse HEAD)
 mv "$work/target/packages" "$out"
 git tag --annotate --message "Swarm $version" "$tag" "$commit"
 git merge --quiet --ff-only "$commit"
-echo "release: $tag is tested and tagged. Publish the files in $out, and run: git push --follow-tags"
+echo "release: $tag is tested and tagged. Its files are in $out. For a draft of the release, run: git push --follow-tags"
