@@ -10,12 +10,15 @@ use swarm_types::{
 };
 
 pub(crate) fn add_backup_metrics(out: &mut Exposition, state: &State) {
-    if state.backups().settings().is_none() {
-        return;
-    }
-    let rows = swarm_health::list_backups(&View { state: state.clone(), principal: Principal::local() }, None, crate::now()).sources;
+    let view = View { state: state.clone(), principal: Principal::local() };
+    // The list costs a pass over all tasks.
+    let rows = state.backups().settings().map(|_| swarm_health::list_backups(&view, None, crate::now()).sources).unwrap_or_default();
     let count = |of: &BackupCondition| (LabelSet::new(&[("state", of.as_str())]), rows.iter().filter(|row| row.condition == *of).count());
-    out.add_gauges("backup_sources", "The rows of `swarm backup ls` by state", BackupCondition::ALL.iter().map(count));
+    out.add_gauges(
+        "backup_sources",
+        "The rows of `swarm backup ls` by state",
+        BackupCondition::ALL.iter().filter(|_| !rows.is_empty()).map(count),
+    );
     out.add_gauge("backup_runs", "Backups and verifications that have not ended", state.backups().active_runs().count());
     let is_active = |row: &&BackupSourceStatus| row.id.and_then(|id| state.backups().source(id)).is_some_and(|source| !source.is_retired);
     // Two nodes may have one host name, and a series must not repeat.

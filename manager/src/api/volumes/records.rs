@@ -39,6 +39,7 @@ pub(in crate::api) fn list_moves(context: &Context, _: &ApiRequest, view: &View)
     let moves = view.state.volumes().moves().filter(|stored| shows_move(view, stored));
     let mut moves: Vec<_> = moves.map(|stored| move_status(&view.state, stored, context.move_progress.copied_bytes(stored.id))).collect();
     moves.iter_mut().for_each(|status| view.redact_error(&mut status.error));
+    moves.iter_mut().for_each(|status| status.error = swarm_health::redact_backup_error(view, &status.error));
     moves.sort_by_key(|status| status.started_at);
     json(StatusCode::OK, &moves)
 }

@@ -100,7 +100,8 @@ async fn a_user_reaches_only_the_backups_of_its_stack() {
     let (_, run) = dialer.call(&user, "POST /swarm/backups/run", json!({})).await;
     let (_, runs) = world.get(&format!("/swarm/backup-runs?id={}", run["ID"].as_str().unwrap())).await;
     assert_eq!(field(&runs[0]["Steps"], "/Name"), ["shop_data", "images", "state"]);
-    let records = world.store.state().access().audit_log().after(0);
+    let state = world.store.state();
+    let records = state.access().audit_log().after(0);
     let record = records.last().unwrap();
     assert_eq!([&record.user, &record.action, &record.object, &record.stack], ["olga", "backup.run", "shop_data", "shop"]);
     for path in ["backups", "backup-runs", "summaries/backups", "summaries/problems"] {
