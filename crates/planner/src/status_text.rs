@@ -137,3 +137,9 @@ pub fn has_failed_update(task: &Task, update: &UpdateStatus) -> bool {
 pub(crate) fn is_canary_rollback(update: &UpdateStatus) -> bool {
     update.message.starts_with(ROLLED_BACK)
 }
+
+pub(crate) fn printable(error: &str) -> String {
+    /// A node writes a part of the error.
+    const ERROR_CHARS_MAX: usize = 1000;
+    error.chars().take(ERROR_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}

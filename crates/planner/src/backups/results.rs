@@ -7,7 +7,7 @@ use super::{
     sources::SourceDrafts,
     steps::{BackupStep, StepAction, VERIFICATION_PARTS},
 };
-use crate::{cron::calendar::find_zone, volume_moves::moves::printable};
+use crate::{cron::calendar::find_zone, status_text::printable};
 use jiff::tz::TimeZone;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{

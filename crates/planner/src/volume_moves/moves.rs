@@ -5,6 +5,7 @@ use crate::{
     backups::follow_data,
     predicates::{is_live, is_ready},
     scheduler::volumes::TargetCheck,
+    status_text::printable,
     volumes::{
         commands::{VolumeError, idle_volume, require_no_sibling, select_copy, transfer_slots},
         mounts::{group_users, slot_data},
@@ -19,8 +20,6 @@ use swarm_types::{IdSource, NodeId, NodeState, TaskId, Timestamp, Version, Volum
 const ACTIVE_MOVES_MAX: usize = 8;
 /// The clients of the last moves may still read their results.
 const ENDED_MOVES_MAX: usize = 32;
-/// A node writes a part of the error.
-const ERROR_CHARS_MAX: usize = 1000;
 
 /// Starts to move a volume, together with all volumes that its users have on that node. Without a `target`, the scheduler chooses one.
 pub fn start_move(
@@ -195,8 +194,4 @@ pub fn end_copy_pass(state: &State, volume_move: &VolumeMove, result: Result<(),
     records.put_move(next);
     changes.extend(records.changes());
     changes
-}
-
-pub(crate) fn printable(error: &str) -> String {
-    error.chars().take(ERROR_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

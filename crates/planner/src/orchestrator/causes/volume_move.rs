@@ -10,10 +10,8 @@ use crate::{
     sidecars::sidecar_tasks,
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
-    volume_moves::{
-        moves::{printable, require_no_global_user},
-        restore_outcome::fail_restore,
-    },
+    status_text::printable,
+    volume_moves::{moves::require_no_global_user, restore_outcome::fail_restore},
     volumes::mounts::{group_users, mounting_tasks, replaces_used_copy, slot_data},
 };
 use std::{sync::Arc, time::Duration};
