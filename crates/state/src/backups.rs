@@ -62,7 +62,7 @@ pub enum BackupSubject {
 }
 
 /// An image in the archive of a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedImage {
     /// A repository with a tag, or with the digest of a config.
     pub name: String,
@@ -71,6 +71,9 @@ pub struct SavedImage {
     pub config_digest: String,
     /// The bytes of the archive that describe the image.
     pub description: std::ops::Range<u64>,
+    /// Set if the archive lacks the image, because the tag of the worker with this host name does not count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_on_worker: Option<String>,
 }
 
 /// A volume or a bind on one node.

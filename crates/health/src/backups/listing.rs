@@ -90,6 +90,9 @@ fn find_image_gap(state: &State, source: &BackupSource) -> Option<String> {
     if cluster.api.spec.image_sharing == Some(ImageSharing::Off) {
         return Some("image sharing is off".to_owned());
     }
+    if let Some((image, worker)) = source.images.iter().find_map(|image| Some((&image.name, image.only_on_worker.as_ref()?))) {
+        return Some(format!("only the worker {worker} has {image}; load it on a manager"));
+    }
     let is_id = |image: &str| image.len() >= 12 && image.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit());
     let mut specs = state.services().map(|service| &service.current.spec);
     let spec = specs.find(|spec| spec.task_template.container_spec.as_ref().is_some_and(|container| is_id(&container.image)))?;

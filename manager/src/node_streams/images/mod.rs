@@ -15,7 +15,7 @@ use futures_util::{
 };
 use http::StatusCode;
 use rand::seq::SliceRandom as _;
-use rules::{ServiceSources, SharingSettings, SourceFilter, admit_sources, image_of, informed_nodes, may_fetch, role_of};
+use rules::{NODE_TIMEOUT, ServiceSources, SharingSettings, SourceFilter, admit_sources, image_of, informed_nodes, may_fetch, role_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
@@ -37,8 +37,6 @@ use tokio::{sync::oneshot, time::Instant};
 const SEARCH_LIFETIME: Duration = Duration::from_secs(1);
 /// The number of images that one node searches within [`SEARCH_LIFETIME`]. The node repeats a rejected search.
 const SEARCHES_PER_NODE_MAX: usize = 32;
-/// A busy engine has needed five seconds for an inspection.
-const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Both rounds of a search end before the caller's request times out.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(12);
 

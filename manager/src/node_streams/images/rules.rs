@@ -1,13 +1,15 @@
 //! Decides which nodes choose the image behind a name, which nodes learn that name, and which nodes may fetch the image. Does no I/O.
 
 use aws_lc_rs::hmac;
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 use subtle::ConstantTimeEq as _;
 use swarm_access::{Principal, View, login_for_lookup, login_for_template};
 use swarm_protocol::images::{CredentialsRequest, ImageGrant, ImageName, ImageQuery, ImageSource};
 use swarm_state::{RegistryLogin, State, Task};
 use swarm_types::{ImageSharing, NodeId, Role, ServiceId, SharedSpec, TaskState, validate::ImageReference};
 
+/// A busy engine has needed five seconds for an inspection.
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Bounds the response.
 const SOURCES_MAX: usize = 16;
 

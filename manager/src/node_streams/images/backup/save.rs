@@ -4,16 +4,16 @@ use super::{
     archive::{ArchiveWriter, ImageDescription, digest_of, list_layers},
     parts::{PartStream, decode_transfer, read_json},
     saved::SavedArchive,
-    selection::{ImageOrigin, ImageUse, SelectedImage, list_used_images, query_for, select_origins},
+    selection::{ImageOrigin, ImageUse, SelectedImage, list_unselected_tags, list_used_images, query_for, select_origins},
 };
-use crate::node_streams::NodeStreams;
+use crate::node_streams::{NodeStreams, images::rules::NODE_TIMEOUT};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
     io::{self, Write as _},
     sync::atomic::AtomicU64,
 };
-use swarm_protocol::images::{ImageManifest, ImageName, ImagePart, ImageRequest};
+use swarm_protocol::images::{ImageManifest, ImageName, ImagePart, ImageRequest, ImageSearchRequest, SearchMethod};
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
 use swarm_state::{SavedImage, State};
 use swarm_types::{Labels, Timestamp};
@@ -37,11 +37,13 @@ impl NodeStreams {
     ) -> Result<(Snapshot, Vec<SavedImage>), VolumeError> {
         let state = self.store.state();
         let mut images = select_images(self, &state).await?;
+        let omitted = find_worker_tags(self, &state, &images).await;
         if let Some(archive) = SavedArchive::newest(&state)
-            && is_unchanged(self, &images, archive.images()).await
+            && let saved = Vec::from_iter(archive.images().cloned())
+            && is_unchanged(self, &images, &saved).await
             && let Some(snapshot) = archive.confirm().await
         {
-            return Ok((Snapshot { time, added_bytes: 0, ..snapshot }, archive.images().to_vec()));
+            return Ok((Snapshot { time, added_bytes: 0, ..snapshot }, [saved, omitted].concat()));
         }
         let transfer = Transfer::SaveStream { name: ARCHIVE_NAME.to_owned(), labels: Labels::new() };
         let job =
@@ -58,7 +60,7 @@ impl NodeStreams {
             let process = upload.await.map_err(io::Error::other)??;
             if let Some(saved) = written? {
                 let report = spawn_blocking(move || process.wait(&mut io::sink(), &mut |_| {})).await.map_err(io::Error::other)??;
-                return Ok((report.into_snapshot()?, saved));
+                return Ok((report.into_snapshot()?, [saved, omitted].concat()));
             }
         }
     }
@@ -70,6 +72,19 @@ pub(super) async fn select_images<'a>(streams: &NodeStreams, state: &'a State) -
         select_origins(state, &name, image_use, search)
     }));
     stream::iter(searches).buffered(CONCURRENT_SEARCHES_MAX).try_concat().await
+}
+
+/// Returns the tags that no backup has, because a worker has built or loaded them. Asks only the nodes whose tasks have the name.
+pub(super) async fn find_worker_tags(streams: &NodeStreams, state: &State, selected: &[SelectedImage<'_>]) -> Vec<SavedImage> {
+    let mut omitted = Vec::new();
+    for (name, nodes) in list_unselected_tags(state, selected) {
+        let request = ImageSearchRequest { query: query_for(&name), method: SearchMethod::ByName, nodes, time_limit: NODE_TIMEOUT };
+        let sources = streams.link.find_image(&request).await.sources;
+        if let Some(source) = sources.iter().find(|source| source.copy.has_name && !source.copy.is_in_registry) {
+            omitted.push(SavedImage { name: name.to_string(), only_on_worker: Some(state.hostname(source.node)), ..SavedImage::default() });
+        }
+    }
+    omitted
 }
 
 /// Reads no layer. An error counts as a change, and the new archive then reports it.
@@ -155,7 +170,7 @@ async fn copy_image(
     }
     let config_digest = digest_of(&manifest.config);
     let description = archive.add_image(name, &ImageDescription { config: manifest.config, layers }).await?;
-    Ok(Some(SavedImage { name: name.to_string(), architecture: architecture.clone(), config_digest, description }))
+    Ok(Some(SavedImage { name: name.to_string(), architecture: architecture.clone(), config_digest, description, only_on_worker: None }))
 }
 
 /// Returns `None` if the config has another digest than the name. The node then has a copy of a registry's image.

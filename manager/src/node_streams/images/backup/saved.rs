@@ -64,13 +64,13 @@ impl<'a> SavedArchive<'a> {
         self.images_named(name).find(|image| swarm_planner::runs_on(&required(image), platform))
     }
 
-    pub(super) fn images(self) -> &'a [SavedImage] {
-        &self.source.images
+    pub(super) fn images(self) -> impl Iterator<Item = &'a SavedImage> {
+        self.source.images.iter().filter(|image| image.only_on_worker.is_none())
     }
 
     pub(super) fn images_named(self, name: &ImageName) -> impl Iterator<Item = &'a SavedImage> + use<'a> {
         let name = name.to_string();
-        self.source.images.iter().filter(move |image| image.name == name)
+        self.images().filter(move |image| image.name == name)
     }
 
     pub(super) async fn open_part(self, image: &SavedImage, part: ImagePart) -> Result<PartStream, VolumeError> {

@@ -2,7 +2,7 @@
 
 use super::saved::SavedArchive;
 use crate::node_streams::images::rules::{image_of, role_of};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use swarm_protocol::images::{FindImageResponse, ImageName, ImageQuery};
 use swarm_state::{SavedImage, State};
 use swarm_types::{NodeId, NodeState, Role, TaskState};
@@ -51,6 +51,19 @@ pub(super) fn list_used_images(state: &State) -> BTreeMap<ImageName, ImageUse> {
         }
     }
     images
+}
+
+/// Returns the workers that run each tag without a registry's host, unless it is among the `selected` images.
+pub(super) fn list_unselected_tags(state: &State, selected: &[SelectedImage<'_>]) -> BTreeMap<ImageName, BTreeSet<NodeId>> {
+    let tasks = state.tasks().filter(|task| swarm_planner::is_desired(task));
+    let mut tags = BTreeMap::<_, BTreeSet<_>>::new();
+    for (spec, node) in BTreeSet::from_iter(tasks.filter_map(|task| Some((task.spec, task.node_id?)))) {
+        let tag = state.spec(spec).and_then(|spec| image_of(spec)).filter(|name| name.digest().is_none() && !name.has_registry());
+        if let Some(tag) = tag.filter(|tag| role_of(state, node) == Role::Worker && selected.iter().all(|image| image.name != *tag)) {
+            tags.entry(tag).or_default().insert(node);
+        }
+    }
+    tags
 }
 
 /// A restricted stack must not gain the image of another repository by naming its digest.

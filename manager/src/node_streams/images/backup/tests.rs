@@ -1,7 +1,7 @@
 use super::{
     archive::{ArchiveWriter, ImageDescription, digest_of},
     backup_source_id,
-    save::{is_unchanged, select_images, write_archive},
+    save::{find_worker_tags, is_unchanged, select_images, write_archive},
     selection::ImageOrigin,
 };
 use crate::{
@@ -128,7 +128,7 @@ async fn empty_nodes_get_the_saved_image_and_do_not_push_it_out() {
     };
     let source = BackupSource {
         snapshots: vec![BackupSnapshot::default()],
-        images: vec![SavedImage { name: pinned(), architecture: String::new(), config_digest: String::new(), description: 0..1 }],
+        images: vec![SavedImage { name: pinned(), ..SavedImage::default() }],
         ..BackupSource::new(BackupSourceId::from_random([1; 16]), BackupSubject::Images, NOW)
     };
     let streams = cluster(&[&pinned()], &[], vec![Object::BackupSettings(settings.into()), Object::BackupSource(source.into())]);
@@ -152,4 +152,17 @@ async fn only_a_new_or_removed_image_or_a_moved_tag_needs_a_new_archive() {
     assert!(!is_unchanged(&streams, &images, &saved[..1]).await && !is_unchanged(&streams, &images[1..], &saved).await);
     saved[0].config_digest = digest_of("an earlier build");
     assert!(!is_unchanged(&streams, &images, &saved).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_that_a_worker_has_built_is_reported_and_not_saved() {
+    let streams = cluster(&["blog", "nginx"], &[(2, LAYER)], vec![]);
+    let mut state = streams.store.state();
+    let tasks = state.specs().map(|spec| swarm_fixtures::task(swarm_types::TaskId::from_random(rand::random()), spec.id, NOW));
+    let tasks = tasks.map(|task| swarm_state::Task { node_id: Some(node(2)), desired_state: swarm_types::TaskState::Running, ..task });
+    let changes = tasks.map(|task| Change::create(Object::Task(task.into()))).collect();
+    state.apply(2, vec![Batch { by: Actor::Planner, guards: vec![], changes }]);
+    assert!(select_images(&streams, &state).await.unwrap().is_empty());
+    let expected = SavedImage { name: "blog:latest".into(), only_on_worker: Some("host".into()), ..SavedImage::default() };
+    assert_eq!(find_worker_tags(&streams, &state, &[]).await, [expected]);
 }
