@@ -68,6 +68,13 @@ impl UsageReader {
         Ok(usage)
     }
 
+    /// Returns the directory that freezes all processes of the container, or `None` if `pid` is not in it.
+    pub(crate) fn find_freezer(&self, pid: i64, container_id: &str) -> Result<Option<PathBuf>, ReadError> {
+        let membership = read_if_present(format!("{}/proc/{pid}/cgroup", self.root))?;
+        let hierarchy = if self.is_v2 { "" } else { "/freezer" };
+        Ok(find_cgroup(&membership, container_id).map(|cgroup| format!("{}/sys/fs/cgroup{hierarchy}{cgroup}", self.root).into()))
+    }
+
     /// Returns the processor time and the memory of the whole host.
     pub(crate) fn read_host_usage(&self) -> Result<ContainerUsage, ReadError> {
         let stat = read_if_present(format!("{}/proc/stat", self.root))?;

@@ -221,7 +221,7 @@ fn prepare_containers(
     let executor = Arc::new(
         executor
             .with_images(images, paths.confirmed_images.clone())
-            .with_job_journal(journal.clone())
+            .with_journals(journal.clone(), swarm_volumes::FreezeJournal::new(&paths.state_dir))
             .with_files(paths.files.clone())
             .with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
     );

@@ -5,12 +5,12 @@ use crate::{
     backend::{self, BackendError, BufferedResponse, Endpoint},
     chain,
     task_labels::LABEL_TASK_ID,
+    usage::UsageReader,
 };
-use futures_util::future::join_all;
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::{io::Read, os::unix::process::CommandExt as _, path::PathBuf, process::Command, time::Duration};
+use std::{io::Read, os::unix::process::CommandExt as _, path::PathBuf, process::Command};
 use swarm_engine_api::percent_encode;
 use swarm_types::{
     claims::is_bind_path,
@@ -23,7 +23,6 @@ use tokio::runtime::Handle;
 pub const FREEZER_SUBCOMMAND: &str = "frozen-copy";
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-#[derive(Clone)]
 pub(super) struct VolumeEngine {
     pub(super) endpoint: Endpoint,
     pub(super) state_dir: PathBuf,
@@ -100,30 +99,15 @@ impl Engine for VolumeEngine {
         self.fetch::<Value>(Method::DELETE, &format!("/containers/{}", percent_encode(id))).map(drop)
     }
 
-    fn list_mounts(&self, time_limit: Duration) -> Result<Vec<ContainerMounts>, VolumeError> {
-        let request = backend::fetch(&self.endpoint, Method::GET, "/containers/json?all=1", time_limit, RESPONSE_BYTES_MAX);
-        Ok(wait_for_json::<Vec<Value>>(request)?.ok_or_else(invalid_response)?.iter().map(describe_mounts).collect())
+    fn list_mounts(&self) -> Result<Vec<ContainerMounts>, VolumeError> {
+        Ok(self.list::<Vec<Value>>("/containers/json?all=1&", "")?.iter().map(describe_mounts).collect())
     }
 
-    fn pause_containers(&self, ids: &[String], time_limit: Duration) -> Result<(), VolumeError> {
-        run_for_containers(ids, async |path| {
-            let response = backend::fetch(&self.endpoint, Method::POST, &format!("{path}/pause"), time_limit, RESPONSE_BYTES_MAX).await;
-            // The container may have ended meanwhile.
-            parse_json::<Value>(response)
-                .map(drop)
-                .map_err(|error| VolumeError::Interrupted(format!("could not pause a container: {error}")))
-        })
-    }
-
-    fn unpause_containers(&self, ids: &[String]) -> Result<(), VolumeError> {
-        let fetch = async |method, path: String| {
-            parse_json::<Value>(backend::fetch_from_engine(&self.endpoint, method, &path, RESPONSE_BYTES_MAX).await)
-        };
-        run_for_containers(ids, async |path| {
-            let Err(error) = fetch(Method::POST, format!("{path}/unpause")).await else { return Ok(()) };
-            let container = fetch(Method::GET, format!("{path}/json")).await?;
-            if container.is_some_and(|container| container["State"]["Paused"] == true) { Err(error) } else { Ok(()) }
-        })
+    fn find_cgroup(&self, id: &str) -> Result<PathBuf, VolumeError> {
+        let container: Value = self.fetch(Method::GET, &format!("/containers/{}/json", percent_encode(id)))?.unwrap_or_default();
+        let found = UsageReader::new("").find_freezer(container["State"]["Pid"].as_i64().unwrap_or_default(), id);
+        let missing = || VolumeError::Interrupted(format!("container {id:.12} has ended, or the agent cannot see its cgroup"));
+        found.map_err(|error| VolumeError::Refused(chain(&error)))?.filter(|directory| directory.exists()).ok_or_else(missing)
     }
 
     fn run_in_task(&self, task: &str, command: &str) -> Result<Box<dyn Read + '_>, VolumeError> {
@@ -154,18 +138,10 @@ impl Engine for VolumeEngine {
     }
 }
 
-/// Sends all requests at once, and waits for each.
-fn run_for_containers(ids: &[String], request: impl AsyncFn(String) -> Result<(), VolumeError>) -> Result<(), VolumeError> {
-    let requests = ids.iter().map(|id| request(format!("/containers/{}", percent_encode(id))));
-    Handle::current().block_on(join_all(requests)).into_iter().collect()
-}
-
 fn describe_mounts(container: &Value) -> ContainerMounts {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let state = match container["State"].as_str() {
         Some("paused") => ContainerState::Paused,
-        // Before API 1.52 the health appears only in the status text.
-        Some("running") if text(&container["Status"]).ends_with("(health: starting)") => ContainerState::Starting,
         Some("running") => ContainerState::Running,
         _ => ContainerState::Stopped,
     };
@@ -184,11 +160,7 @@ fn is_running(container: &Value) -> bool {
 fn wait_for_json<T: DeserializeOwned>(
     request: impl Future<Output = Result<BufferedResponse, BackendError>>,
 ) -> Result<Option<T>, VolumeError> {
-    parse_json(Handle::current().block_on(request))
-}
-
-fn parse_json<T: DeserializeOwned>(response: Result<BufferedResponse, BackendError>) -> Result<Option<T>, VolumeError> {
-    let response = response.map_err(|error| VolumeError::Interrupted(chain(&error)))?;
+    let response = Handle::current().block_on(request).map_err(|error| VolumeError::Interrupted(chain(&error)))?;
     match response.status {
         StatusCode::NOT_FOUND | StatusCode::NO_CONTENT => Ok(None),
         status if status.is_success() => serde_json::from_slice(&response.body).map_err(|_| invalid_response()),

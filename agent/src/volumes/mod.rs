@@ -27,7 +27,7 @@ const THAW_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct Volumes {
-    engine: VolumeEngine,
+    journal: FreezeJournal,
     node: Arc<NodeVolumes>,
     permits: Arc<Semaphore>,
     operation_failed: Arc<Notify>,
@@ -35,9 +35,9 @@ pub(crate) struct Volumes {
 
 impl Volumes {
     pub(crate) fn new(endpoint: Endpoint, state_dir: PathBuf) -> Self {
-        let engine = VolumeEngine { endpoint, state_dir };
-        let node = Arc::new(NodeVolumes::new(engine.clone()));
-        Self { engine, node, permits: Arc::new(Semaphore::new(OPERATIONS_MAX)), operation_failed: Arc::default() }
+        let journal = FreezeJournal::new(&state_dir);
+        let node = Arc::new(NodeVolumes::new(VolumeEngine { endpoint, state_dir }));
+        Self { journal, node, permits: Arc::new(Semaphore::new(OPERATIONS_MAX)), operation_failed: Arc::default() }
     }
 
     /// The operation ends when the stream breaks.
@@ -69,8 +69,8 @@ impl Volumes {
 
     async fn thaw_abandoned_containers(&self) {
         loop {
-            let engine = self.engine.clone();
-            match run_blocking(move || FreezeJournal::new(&engine.state_dir).thaw_abandoned(&engine, THAW_INTERVAL)).await {
+            let journal = self.journal.clone();
+            match run_blocking(move || journal.thaw_abandoned()).await {
                 Ok(()) => self.operation_failed.notified().await,
                 Err(error) => {
                     tracing::warn!(%error, "could not resume the containers that a backup has paused; trying again");

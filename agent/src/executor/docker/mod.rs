@@ -12,6 +12,7 @@ mod create_body;
 mod create_request;
 mod describe;
 mod events;
+mod frozen_health;
 mod image;
 mod local_data;
 mod logs;
@@ -106,6 +107,7 @@ pub struct DockerExecutor {
     network_lock: tokio::sync::Mutex<()>,
     live_restore: stop_origin::LiveRestore,
     job_journal: Option<JobJournal>,
+    freeze_journal: Option<swarm_volumes::FreezeJournal>,
     disk_state: describe::DiskState,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
     network_prefix: OnceLock<Prefix>,
@@ -140,6 +142,7 @@ impl DockerExecutor {
             network_lock: tokio::sync::Mutex::default(),
             live_restore: stop_origin::LiveRestore::default(),
             job_journal: None,
+            freeze_journal: None,
             disk_state: describe::DiskState::default(),
             network_status_rx: OnceLock::new(),
             network_prefix: OnceLock::new(),
@@ -178,8 +181,8 @@ impl DockerExecutor {
         Self { log_archive: Some(archive), ..self }
     }
 
-    pub(crate) fn with_job_journal(self, journal: JobJournal) -> Self {
-        Self { job_journal: Some(journal), ..self }
+    pub(crate) fn with_journals(self, jobs: JobJournal, freezes: swarm_volumes::FreezeJournal) -> Self {
+        Self { job_journal: Some(jobs), freeze_journal: Some(freezes), ..self }
     }
 
     /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
@@ -514,7 +517,8 @@ impl Executor for DockerExecutor {
         Box::pin(async move {
             let engine = self.client.engine().await?;
             let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
-            let Some(inspected) = inspected else { return Ok(None) };
+            let Some(mut inspected) = inspected else { return Ok(None) };
+            frozen_health::discount_checks(self.freeze_journal.as_ref(), &mut inspected).await?;
             networks::node_local::ensure_mesh_replies(&inspected).await;
             let Some(mut container) = self.api_sockets.container_with_health(&inspected) else { return Ok(None) };
             mounts::service_account::restore_socket(self, &inspected, &mut container).await?;

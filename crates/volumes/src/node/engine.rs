@@ -5,7 +5,7 @@ use crate::{
     messages::Labels,
 };
 use serde::Deserialize;
-use std::{fs, io::Read, path::PathBuf, process::Command, time::Duration};
+use std::{fs, io::Read, path::PathBuf, process::Command};
 use swarm_files::ignore_not_found;
 use swarm_types::deploy::{ComposeMount, SurveyRequest};
 
@@ -23,11 +23,9 @@ pub trait Engine: Send + Sync {
     /// Fails if the container runs.
     fn remove_container(&self, id: &str) -> Result;
     /// Covers all containers, including stopped ones.
-    fn list_mounts(&self, time_limit: Duration) -> Result<Vec<ContainerMounts>>;
-    /// Pauses all at the same time. Any of them may be paused after an error.
-    fn pause_containers(&self, ids: &[String], time_limit: Duration) -> Result;
-    /// Succeeds for a container that is gone or not paused.
-    fn unpause_containers(&self, ids: &[String]) -> Result;
+    fn list_mounts(&self) -> Result<Vec<ContainerMounts>>;
+    /// Returns the directory with the freezer of a running container.
+    fn find_cgroup(&self, id: &str) -> Result<PathBuf>;
     /// Returns the standard output of a shell command. A read fails in place of its end unless the command exits with 0.
     fn run_in_task(&self, task: &str, command: &str) -> Result<Box<dyn Read + '_>>;
     /// Returns the command of a process that calls `run_freezer` with this engine.
@@ -67,8 +65,6 @@ pub struct ContainerMounts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ContainerState {
     Stopped,
-    /// It runs, and has yet to pass its first health check.
-    Starting,
     Running,
     Paused,
 }

@@ -31,18 +31,6 @@ pub(crate) struct FakeEngine {
     pub(crate) containers: Mutex<Vec<ContainerMounts>>,
 }
 
-impl FakeEngine {
-    fn set_state(&self, ids: &[String], state: ContainerState) -> Result {
-        self.containers
-            .lock()
-            .unwrap()
-            .iter_mut()
-            .filter(|container| ids.contains(&container.id))
-            .for_each(|container| container.state = state);
-        Ok(())
-    }
-}
-
 impl Engine for Arc<FakeEngine> {
     fn list_volumes(&self, _: &str) -> Result<Vec<EngineVolume>> {
         Ok(self.volumes.lock().unwrap().values().cloned().collect())
@@ -78,16 +66,12 @@ impl Engine for Arc<FakeEngine> {
         Ok(())
     }
 
-    fn list_mounts(&self, _: Duration) -> Result<Vec<ContainerMounts>> {
+    fn list_mounts(&self) -> Result<Vec<ContainerMounts>> {
         Ok(self.containers.lock().unwrap().clone())
     }
 
-    fn pause_containers(&self, ids: &[String], _: Duration) -> Result {
-        self.set_state(ids, ContainerState::Paused)
-    }
-
-    fn unpause_containers(&self, ids: &[String]) -> Result {
-        self.set_state(ids, ContainerState::Running)
+    fn find_cgroup(&self, id: &str) -> Result<PathBuf> {
+        Ok(self.root.path().join(id))
     }
 
     fn run_in_task(&self, task: &str, _: &str) -> Result<Box<dyn std::io::Read + '_>> {

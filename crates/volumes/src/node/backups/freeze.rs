@@ -1,9 +1,6 @@
-//! Copies volumes and binds as they are at one instant: first while their writers run, and then the changes while they are paused.
+//! Copies volumes and binds as they are at one instant: first while their writers run, and then the changes while they are frozen.
 
-use super::{
-    journal::{FreezeJournal, LockedJournal},
-    source::{DataPath, ENGINE_TIMEOUT},
-};
+use super::{cgroup::CgroupFreezer, journal::FreezeJournal, source::DataPath};
 use crate::{
     error::{Result, VolumeError, refused},
     frozen::{FrozenFiles, check_space},
@@ -21,9 +18,6 @@ use std::{
 const SHORT_PASS: Duration = Duration::from_secs(10);
 /// A freeze is repeated if a container starts, stops or resumes during it.
 const FREEZES_MAX: usize = 3;
-/// A pause ends the start period of a health check, whose failures would then count. So the freeze waits this long for a start.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct FreezeOrder {
@@ -46,8 +40,7 @@ impl Freeze<'_> {
         thread::scope(|scope| scope.spawn(|| self.copy_while_running(&mut copies)).join()).expect("a pass does not panic")?;
         let mut outcome = Ok(());
         for _ in 0..FREEZES_MAX {
-            let (journal, writers) = self.wait_for_started_writers()?;
-            outcome = self.copy_while_paused(journal, writers, &mut copies);
+            outcome = self.copy_while_frozen(&mut copies);
             if !matches!(outcome, Err(VolumeError::Interrupted(_))) {
                 break;
             }
@@ -64,33 +57,17 @@ impl Freeze<'_> {
         if started_at.elapsed() > SHORT_PASS { run_passes(copies, self.check) } else { Ok(()) }
     }
 
-    fn wait_for_started_writers(&self) -> Result<(LockedJournal, Vec<ContainerMounts>)> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        loop {
-            let journal = FreezeJournal::new(self.state_dir).lock(self.engine, POLL_INTERVAL)?;
-            (self.check)()?;
-            let writers = self.list_writers(ENGINE_TIMEOUT)?;
-            let Some(starting) = writers.iter().find(|writer| writer.state == ContainerState::Starting) else {
-                return Ok((journal, writers));
-            };
-            if Instant::now() > deadline {
-                return Err(VolumeError::Interrupted(format!("container {} has not passed its first health check", starting.name)));
-            }
+    /// The pass has a thread of its own, so that the freeze ends in time while a read hangs. The freeze never waits for the engine.
+    fn copy_while_frozen(&self, copies: &mut [FrozenFiles]) -> Result {
+        let journal = FreezeJournal::new(self.state_dir).lock()?;
+        (self.check)()?;
+        let writers = self.list_writers()?;
+        let running = writers.iter().filter(|writer| writer.state == ContainerState::Running);
+        let freezers = running.map(|writer| CgroupFreezer::new(&writer.id, self.engine.find_cgroup(&writer.id)?));
+        let freezers = freezers.collect::<Result<Vec<_>>>()?;
+        if freezers.is_empty() {
             drop(journal);
-            thread::sleep(POLL_INTERVAL);
-        }
-    }
-
-    /// The pass has a thread of its own, so that the freeze ends in time while a read hangs.
-    fn copy_while_paused(&self, journal: LockedJournal, mut writers: Vec<ContainerMounts>, copies: &mut [FrozenFiles]) -> Result {
-        let mut running = Vec::new();
-        for writer in writers.iter_mut().filter(|writer| writer.state == ContainerState::Running) {
-            writer.state = ContainerState::Paused;
-            running.push(writer.id.clone());
-        }
-        if running.is_empty() {
-            drop(journal);
-            return run_passes(copies, self.check).and_then(|()| self.require_unchanged(&writers, ENGINE_TIMEOUT));
+            return run_passes(copies, self.check).and_then(|()| self.require_no_other_writer(&writers));
         }
         let limit = self.order.limit;
         let deadline = Instant::now() + limit;
@@ -99,30 +76,32 @@ impl Freeze<'_> {
             || refused(format!("the copy needs a pause of more than {limit:?}; raise swarm.backup.max-freeze, or name a dump command"));
         let check = || if time_left().is_zero() { Err(overrun()) } else { (self.check)() };
         let (outcome_tx, outcome_rx) = mpsc::sync_channel(1);
-        let outcome = thread::scope(|scope| {
-            journal.while_paused(self.engine, &running, limit, || {
+        thread::scope(|scope| {
+            journal.while_frozen(&freezers, &check, || {
                 scope.spawn(move || outcome_tx.send(run_passes(copies, &check)));
                 outcome_rx.recv_timeout(time_left()).map_err(|_| overrun())??;
-                self.require_unchanged(&writers, time_left())
+                freezers.iter().try_for_each(|freezer| match freezer.is_frozen()? {
+                    Some(true) => Ok(()),
+                    Some(false) | None => Err(VolumeError::Interrupted("a container ended or resumed during the copy".to_owned())),
+                })
             })
-        });
-        outcome.map_err(|error| if time_left().is_zero() { overrun() } else { error })
+        })?;
+        self.require_no_other_writer(&writers)
     }
 
-    /// The removal of a stopped container changes no file.
-    fn require_unchanged(&self, expected: &[ContainerMounts], time_limit: Duration) -> Result {
-        let observed = self.list_writers(time_limit)?;
-        let is_in =
-            |list: &[ContainerMounts], writer: &ContainerMounts| list.iter().any(|it| it.id == writer.id && it.state == writer.state);
-        let resumed = expected.iter().find(|writer| writer.state == ContainerState::Paused && !is_in(&observed, writer));
-        match resumed.or_else(|| observed.iter().find(|writer| !is_in(expected, writer))) {
-            Some(writer) => Err(VolumeError::Interrupted(format!("container {} started or stopped during the copy", writer.name))),
+    /// The writers that ran before were frozen. Each other one must have kept its state.
+    fn require_no_other_writer(&self, before: &[ContainerMounts]) -> Result {
+        let was_idle = |writer: &ContainerMounts| {
+            before.iter().any(|it| it.id == writer.id && [ContainerState::Running, writer.state].contains(&it.state))
+        };
+        match self.list_writers()?.iter().find(|writer| !was_idle(writer)) {
+            Some(writer) => Err(VolumeError::Interrupted(format!("container {} started during the copy", writer.name))),
             None => Ok(()),
         }
     }
 
-    fn list_writers(&self, time_limit: Duration) -> Result<Vec<ContainerMounts>> {
-        let mut containers = self.engine.list_mounts(time_limit)?;
+    fn list_writers(&self) -> Result<Vec<ContainerMounts>> {
+        let mut containers = self.engine.list_mounts()?;
         containers.retain(|container| self.order.locations.iter().any(|location| location.is_writable_by(container)));
         Ok(containers)
     }

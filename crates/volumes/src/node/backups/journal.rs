@@ -1,61 +1,103 @@
-//! Pauses containers, and records them in a file until they run again.
+//! Freezes containers, and records which ones are or were frozen.
 //!
-//! The lock on the file allows one freeze on a node. A record without a lock belongs to a process that has died. The file is not synced,
-//! because a power cut also ends the freeze.
+//! A lock allows one freeze on a node. An open record without the lock belongs to a process that has died. The file is not synced, because
+//! a power cut also ends the freeze.
 
-use crate::{error::Result, node::engine::Engine};
+use super::cgroup::CgroupFreezer;
+use crate::error::Result;
+use serde::{Deserialize, Serialize};
 use std::{
-    fs::File,
-    io,
-    os::unix::fs::FileExt as _,
+    fs::{self, File},
+    ops::Range,
     path::{Path, PathBuf},
-    time::Duration,
+    thread,
+    time::{Duration, SystemTime},
 };
+use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
+
+/// Older records are dropped. A record matters only for the next few health checks.
+const RECORDS_MAX: usize = 256;
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+#[derive(Serialize, Deserialize)]
+struct FreezeRecord {
+    freezers: Vec<CgroupFreezer>,
+    began_at: SystemTime,
+    ended_at: Option<SystemTime>,
+}
 
 #[derive(Debug, Clone)]
 pub struct FreezeJournal(PathBuf);
 
-pub(super) struct LockedJournal(File);
+pub(super) struct LockedJournal {
+    _lock: File,
+    path: PathBuf,
+    records: Vec<FreezeRecord>,
+}
 
 impl FreezeJournal {
     #[must_use]
     pub fn new(state_dir: &Path) -> Self {
-        Self(state_dir.join("frozen-containers"))
+        Self(state_dir.join("freezes"))
+    }
+
+    /// Returns when the container was frozen. A current freeze ends now.
+    pub fn list_freezes(&self, container: &str) -> Result<Vec<Range<SystemTime>>> {
+        let records = self.read()?.into_iter().filter(|record| record.freezers.iter().any(|freezer| freezer.container == container));
+        Ok(records.map(|record| record.began_at..record.ended_at.unwrap_or_else(SystemTime::now)).collect())
     }
 
     /// Thaws the containers of a process that has died. Waits for a freeze whose process lives.
-    ///
-    /// The engine may still work on the last request of the dead process, so this thaws a second time after `settle_time`.
-    pub fn thaw_abandoned(&self, engine: &dyn Engine, settle_time: Duration) -> Result {
-        if !self.0.try_exists()? {
-            return Ok(());
-        }
-        self.lock(engine, settle_time).map(drop)
+    pub fn thaw_abandoned(&self) -> Result {
+        if self.0.try_exists()? { self.lock().map(drop) } else { Ok(()) }
     }
 
-    pub(super) fn lock(&self, engine: &dyn Engine, settle_time: Duration) -> Result<LockedJournal> {
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(&self.0)?;
-        file.lock()?;
-        let abandoned =
-            Vec::from_iter(io::read_to_string(&file)?.split_inclusive('\n').filter_map(|id| id.strip_suffix('\n')).map(String::from));
-        if !abandoned.is_empty() {
-            engine.unpause_containers(&abandoned)?;
-            std::thread::sleep(settle_time);
-            engine.unpause_containers(&abandoned)?;
-        }
-        file.set_len(0)?;
-        Ok(LockedJournal(file))
+    pub(super) fn lock(&self) -> Result<LockedJournal> {
+        let lock = File::options().append(true).create(true).open(self.0.with_extension("lock"))?;
+        lock.lock()?;
+        let mut journal = LockedJournal { _lock: lock, path: self.0.clone(), records: self.read()? };
+        journal.thaw().map(|()| journal)
+    }
+
+    /// Only a power cut damages the file.
+    fn read(&self) -> Result<Vec<FreezeRecord>> {
+        Ok(ignore_not_found(fs::read(&self.0))?.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).unwrap_or_default())
     }
 }
 
 impl LockedJournal {
-    /// The record stays after a failed pause, which the engine may yet complete.
-    pub(super) fn while_paused(self, engine: &dyn Engine, ids: &[String], time_limit: Duration, work: impl FnOnce() -> Result) -> Result {
-        self.0.write_all_at(String::from_iter(ids.iter().flat_map(|id| [id, "\n"])).as_bytes(), 0)?;
-        let paused = engine.pause_containers(ids, time_limit).map(|()| work());
-        engine.unpause_containers(ids)?;
-        let outcome = paused?;
-        self.0.set_len(0)?;
-        outcome
+    /// A process that waits for the disk freezes only afterwards, and an error of `check` ends the wait for it.
+    pub(super) fn while_frozen(mut self, freezers: &[CgroupFreezer], check: &dyn Fn() -> Result, work: impl FnOnce() -> Result) -> Result {
+        self.records.drain(..self.records.len().saturating_sub(RECORDS_MAX - 1));
+        self.records.push(FreezeRecord { freezers: freezers.to_vec(), began_at: SystemTime::now(), ended_at: None });
+        self.write()?;
+        let outcome = freeze_all(freezers, check).and_then(|()| work());
+        self.thaw().and(outcome)
     }
+
+    fn thaw(&mut self) -> Result {
+        let Some(record) = self.records.last_mut().filter(|record| record.ended_at.is_none()) else { return Ok(()) };
+        let outcomes = Vec::from_iter(record.freezers.iter().map(|freezer| freezer.set_frozen(false)));
+        outcomes.into_iter().collect::<Result>()?;
+        record.ended_at = Some(SystemTime::now());
+        self.write()
+    }
+
+    fn write(&self) -> Result {
+        let bytes = rmp_serde::to_vec_named(&self.records).map_err(std::io::Error::other)?;
+        Ok(replace_file(&self.path, &bytes, FileMode::Private, Durability::Unsynced)?)
+    }
+}
+
+fn freeze_all(freezers: &[CgroupFreezer], check: &dyn Fn() -> Result) -> Result {
+    freezers.iter().try_for_each(|freezer| freezer.set_frozen(true))?;
+    for freezer in freezers {
+        while freezer.is_frozen()? == Some(false) {
+            check()?;
+            thread::sleep(POLL_INTERVAL);
+            // cgroup v1 can miss a process that is just starting.
+            freezer.set_frozen(true)?;
+        }
+    }
+    Ok(())
 }

@@ -2,9 +2,10 @@
 //!
 //! Invariants:
 //! - A snapshot has the files of one instant, or the whole output of a command that has succeeded.
-//! - Only `journal.rs` pauses a container, and it records the container first. So the freeze ends after any crash.
+//! - Only `journal.rs` freezes a container, and it records the container first. So the freeze ends after any crash.
 //! - A restore deletes only files that it has written itself.
 
+mod cgroup;
 mod contents;
 mod download;
 mod dump;

@@ -4,7 +4,7 @@
 
 use super::{
     download::RestoredTree,
-    source::{DataPath, ENGINE_TIMEOUT, is_mount_point},
+    source::{DataPath, is_mount_point},
 };
 use crate::{
     error::{Result, VolumeError, refused},
@@ -144,7 +144,7 @@ impl<'a> PathRestore<'a> {
     }
 
     fn require_stopped_users(&self) -> Result {
-        let containers = self.engine.list_mounts(ENGINE_TIMEOUT)?;
+        let containers = self.engine.list_mounts()?;
         let user = containers.iter().find(|container| container.state != ContainerState::Stopped && self.location.is_mounted_by(container));
         user.map_or(Ok(()), |user| Err(refused(format!("container {} uses {}", user.name, self.location.path.display()))))
     }

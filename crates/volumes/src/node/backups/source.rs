@@ -10,13 +10,9 @@ use serde::{Deserialize, Serialize};
 use std::{
     os::unix::fs::MetadataExt as _,
     path::{Component, Path, PathBuf},
-    time::Duration,
 };
 use swarm_files::ignore_not_found;
 use swarm_types::claims::is_bind_path;
-
-/// For a request to the engine while no container is frozen.
-pub(super) const ENGINE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Where the data with one name is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,5 @@
 use super::{
+    cgroup::CgroupFreezer,
     contents::SnapshotContents,
     download::RestoredTree,
     dump::classify_dump,
@@ -8,7 +9,7 @@ use super::{
 };
 use crate::{
     ContainerMounts,
-    ContainerState::{self, Paused, Running, Starting, Stopped},
+    ContainerState::{self, Paused, Running, Stopped},
     CopyMarker, Engine as _, FrozenFiles, Labels, RestoreRequest, VolumeDirectory,
     archive::read_archive,
     error::{Result, refused},
@@ -44,11 +45,23 @@ fn unpack(files: &FrozenFiles) -> Node {
 fn add_container(node: &Node, state: ContainerState, mount: &str) {
     let mut containers = node.engine.containers.lock().unwrap();
     let id = containers.len().to_string();
+    fs::create_dir(node.engine.find_cgroup(&id).unwrap()).unwrap();
+    fs::write(node.engine.find_cgroup(&id).unwrap().join("freezer.state"), if state == Paused { "FROZEN" } else { "THAWED" }).unwrap();
     containers.push(ContainerMounts { name: id.clone(), id, state, writable: vec![mount.into()] });
 }
 
+fn freezer_of(node: &Node, id: &str) -> CgroupFreezer {
+    CgroupFreezer::new(id, node.engine.find_cgroup(id).unwrap()).unwrap()
+}
+
+/// Shows what the kernel does.
 fn states(node: &Node) -> Vec<ContainerState> {
-    node.engine.containers.lock().unwrap().iter().map(|container| container.state).collect()
+    let state_of = |container: &ContainerMounts| match freezer_of(node, &container.id).is_frozen() {
+        Ok(Some(true)) => Paused,
+        _ if container.state == Stopped => Stopped,
+        _ => Running,
+    };
+    node.engine.list_mounts().unwrap().iter().map(state_of).collect()
 }
 
 /// Calls `on_pause` once, after the pause of the first container and before the first file of the pass.
@@ -91,12 +104,12 @@ fn each_pass_makes_the_copy_equal_to_the_volume() {
 fn the_writers_of_all_volumes_pause_together_and_no_others() {
     let node = Node::with_files("echo 1 >sum; mkdir ../../host; echo 1 >../../host/log; touch ../../host/other");
     let host = node.engine.root.path().join("host").display().to_string();
-    for (state, mount) in [(Running, NAME), (Running, &host), (Paused, NAME), (Stopped, NAME), (Running, "data2"), (Starting, "data2")] {
+    for (state, mount) in [(Running, NAME), (Running, &host), (Paused, NAME), (Stopped, NAME), (Running, "data2")] {
         add_container(&node, state, mount);
     }
     let before = states(&node);
     let copies = freeze(&node, &[NAME, &format!("{host}/log")], HOUR, || {
-        assert_eq!(states(&node), [Paused, Paused, Paused, Stopped, Running, Starting]);
+        assert_eq!(states(&node), [Paused, Paused, Paused, Stopped, Running]);
         node.shell("echo 2 >sum; echo 2 >../../host/log");
     });
     assert_eq!(states(&node), before);
@@ -134,16 +147,17 @@ fn the_freeze_ends_at_its_limit_while_a_read_hangs() {
 fn the_journal_ends_the_freeze_of_a_crashed_process_once() {
     let node = Node::new();
     add_container(&node, Running, NAME);
-    let ids = ["0".to_owned()];
+    let freezers = [freezer_of(&node, "0")];
     let journal = FreezeJournal::new(node.engine.root.path());
-    let locked = journal.lock(&node.engine, Duration::ZERO).unwrap();
-    catch_unwind(AssertUnwindSafe(|| locked.while_paused(&node.engine, &ids, HOUR, || panic!("crash")))).unwrap_err();
+    let locked = journal.lock().unwrap();
+    catch_unwind(AssertUnwindSafe(|| locked.while_frozen(&freezers, &|| Ok(()), || panic!("crash")))).unwrap_err();
     for expected in [Running, Paused] {
         assert_eq!(states(&node), [Paused]);
-        journal.thaw_abandoned(&node.engine, Duration::ZERO).unwrap();
+        journal.thaw_abandoned().unwrap();
         assert_eq!(states(&node), [expected]);
-        node.engine.pause_containers(&ids, HOUR).unwrap();
+        freezers[0].set_frozen(true).unwrap();
     }
+    assert_eq!(["0", "1"].map(|id| journal.list_freezes(id).unwrap().len()), [1, 0]);
 }
 
 #[test]

@@ -1,0 +1,51 @@
+//! Freezes the processes of a container with the kernel's freezer.
+//!
+//! The engine's own pause has no bound: if a health check runs, `unpause` can wait for its timeout. It also marks the container as unhealthy.
+
+use crate::error::{Result, refused};
+use serde::{Deserialize, Serialize};
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CgroupFreezer {
+    pub(super) container: String,
+    directory: PathBuf,
+    is_v2: bool,
+}
+
+impl CgroupFreezer {
+    pub(super) fn new(container: &str, directory: PathBuf) -> Result<Self> {
+        let is_v2 = directory.join("cgroup.freeze").try_exists()?;
+        if !is_v2 && !directory.join("freezer.state").try_exists()? {
+            return Err(refused(format!("the kernel cannot freeze {}; name a dump command", directory.display())));
+        }
+        Ok(Self { container: container.to_owned(), directory, is_v2 })
+    }
+
+    /// Does not wait for the processes. Succeeds for a container that has ended.
+    pub(super) fn set_frozen(&self, is_frozen: bool) -> Result {
+        let (file, values) = if self.is_v2 { ("cgroup.freeze", ["0", "1"]) } else { ("freezer.state", ["THAWED", "FROZEN"]) };
+        let path = self.directory.join(file);
+        let written =
+            File::options().write(true).open(&path).and_then(|mut file| file.write_all(values[usize::from(is_frozen)].as_bytes()));
+        unless_removed(&path, written).map(drop)
+    }
+
+    /// Returns `None` for a container that has ended.
+    pub(super) fn is_frozen(&self) -> Result<Option<bool>> {
+        let (file, frozen) = if self.is_v2 { ("cgroup.events", "frozen 1") } else { ("freezer.state", "FROZEN") };
+        let path = self.directory.join(file);
+        Ok(unless_removed(&path, fs::read_to_string(&path))?.map(|text| text.lines().any(|line| line == frozen)))
+    }
+}
+
+fn unless_removed<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) => Ok(None),
+        result => result.map(Some).map_err(|error| refused(format!("could not use {}: {error}", path.display()))),
+    }
+}
