@@ -6,7 +6,7 @@ use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, Cluster};
 use swarm_types::backup::{BackupKey, BackupTarget};
 use swarm_types::backup_policy::{EXCLUDE_LABEL, INCLUDE_LABEL};
 
-/// Gives all covered data a snapshot.
+/// Gives the covered data of the ready nodes a snapshot.
 pub(crate) fn back_up(world: &mut World) {
     back_up_except(world, "");
 }
@@ -25,7 +25,9 @@ fn back_up_except(world: &mut World, failing: &str) {
         world.commit(Actor::Operator, backups::enable(&world.state, settings, &[], world.now).unwrap());
     }
     reconcile_sources(world);
-    let changes = world.state.backups().sources().filter(|source| !source.is_retired && source.name() != failing).map(|source| {
+    let is_up = |node| world.state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready);
+    let reachable = world.state.backups().sources().filter(|source| source.location().is_some_and(|it| is_up(it.node)));
+    let changes = reachable.filter(|source| !source.is_retired && source.name() != failing).map(|source| {
         let mut source = BackupSource::clone(source);
         let id = format!("{}@{}#{}", source.name(), source.location().map_or("", |it| &it.hostname), source.snapshots.len() + 1);
         source.snapshots.push(BackupSnapshot { id, time: world.now.after(Duration::from_millis(5)), ..BackupSnapshot::default() });
