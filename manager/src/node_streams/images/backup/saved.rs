@@ -7,7 +7,13 @@ use super::{
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use std::{io, ops::Range};
+use std::{
+    collections::BTreeMap,
+    io,
+    ops::Range,
+    sync::{Mutex, MutexGuard},
+    time::{Duration, Instant},
+};
 use swarm_protocol::images::{ImageCopy, ImageManifest, ImageName, ImagePart, ImageSource};
 use swarm_rpc::node_stream::QUEUED_CHUNKS_MAX;
 use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, BackupSubject, SavedImage, State};
@@ -21,6 +27,13 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// Each read is a process, and all nodes of a restored cluster ask at once. Further reads wait.
 static READ_PERMITS: Semaphore = Semaphore::const_new(8);
+/// An error in the middle of a layer only breaks the transfer. The agent's next attempts get its text from here, without another download.
+static FAILED_READS: Mutex<FailedReads> = Mutex::new(BTreeMap::new());
+/// Outlasts the attempts of an agent for one layer.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
+
+/// By the snapshot and the start of the read.
+type FailedReads = BTreeMap<(String, u64), (Instant, VolumeError)>;
 
 /// Stands for the backup where the protocol names a node.
 pub(crate) fn backup_source_id() -> NodeId {
@@ -86,6 +99,10 @@ impl<'a> SavedArchive<'a> {
 
     /// Dropping the stream ends the process.
     async fn read(self, range: Range<u64>) -> Result<PartStream, VolumeError> {
+        let key = (self.snapshot.id.clone(), range.start);
+        if let Some((_, error)) = recent_failures().get(&key) {
+            return Err(error.clone());
+        }
         let permit = READ_PERMITS.acquire().await.expect("the semaphore stays open");
         let process = self.start_process(Transfer::RestoreRange(range))?;
         let guard = process.cancel_guard()?;
@@ -94,6 +111,9 @@ impl<'a> SavedArchive<'a> {
             let mut output = ChunkWriter(chunks_tx);
             let outcome = process.wait(&mut output, &mut |_| {});
             drop(permit);
+            if let Err(error @ VolumeError::Refused(_)) = &outcome {
+                recent_failures().insert(key, (Instant::now(), error.clone()));
+            }
             if let Err(error) = outcome
                 && output.send(Err(error.clone())).is_ok()
             {
@@ -128,12 +148,18 @@ impl<'a> SavedArchive<'a> {
     }
 }
 
+fn recent_failures() -> MutexGuard<'static, FailedReads> {
+    let mut failures = FAILED_READS.lock().expect("the lock is not poisoned");
+    failures.retain(|_, (at, _)| at.elapsed() < FAILURE_LIFETIME);
+    failures
+}
+
 struct ChunkWriter(mpsc::Sender<Result<Bytes, VolumeError>>);
 
 impl ChunkWriter {
     /// A node that stops reading must not keep the permit.
     fn send(&self, chunk: Result<Bytes, VolumeError>) -> io::Result<()> {
-        const STALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
+        const STALL_TIMEOUT: Duration = Duration::from_secs(60);
         let sent = tokio::runtime::Handle::current().block_on(self.0.send_timeout(chunk, STALL_TIMEOUT));
         sent.map_err(|_| io::Error::other(VolumeError::Interrupted("the receiver of the image has stopped".to_owned())))
     }
