@@ -73,6 +73,8 @@ pub struct AlertTracker {
 struct ChannelProgress {
     /// The alerts of the open delivery.
     sending: Option<Vec<Alert>>,
+    /// The keys whose notices the open delivery has created. An unconfirmed notice of an earlier leader may stand for a received message.
+    new_notices: Vec<String>,
     not_before: Duration,
 }
 
@@ -103,14 +105,15 @@ impl AlertTracker {
     pub fn record_result(&mut self, channel: &AlertChannel, result: Result<(), String>, clock: ClockReading) {
         let Some(progress) = self.channels.get_mut(&channel.id) else { return };
         let alerts = progress.sending.take().unwrap_or_default();
+        let new_notices = std::mem::take(&mut progress.new_notices);
         if let Err(error) = result {
             let since = self.log.failures.get(&channel.id).map_or(clock.wall, |failure| failure.since);
             if channel.kind != ChannelKind::Heartbeat {
                 let first_retry = (channel.wait() / 2).min(FIRST_RETRY_MAX);
                 progress.not_before = clock.monotonic + (clock.wall.since(since) / 4).clamp(first_retry, RETRY_MAX);
             }
-            for open in self.log.open.values_mut() {
-                open.notices.retain(|id, notice| *id != channel.id || notice.severity != UNCONFIRMED);
+            for key in new_notices {
+                self.log.open.entry(key).and_modify(|open| open.notices.retain(|id, _| *id != channel.id));
             }
             let failure = ChannelFailure { since, error };
             self.is_unsaved |= self.log.failures.insert(channel.id, failure.clone()) != Some(failure);
@@ -214,14 +217,16 @@ impl AlertTracker {
         } else {
             Some(self.collect_due_alerts(channel, clock)).filter(|alerts| !alerts.is_empty())?
         };
+        let progress = self.channels.entry(channel.id).or_default();
         // The retries of a failing channel write nothing.
         for alert in alerts.iter().filter(|_| !self.log.failures.contains_key(&channel.id)) {
             if let Some(open) = self.log.open.get_mut(&alert.key).filter(|open| !open.notices.contains_key(&channel.id)) {
                 open.notices.insert(channel.id, Notice { at: clock.wall, severity: UNCONFIRMED });
+                progress.new_notices.push(alert.key.clone());
                 self.is_unsaved = true;
             }
         }
-        self.channels.entry(channel.id).or_default().sending = Some(alerts.clone());
+        progress.sending = Some(alerts.clone());
         Some(Delivery { channel: channel.id, alerts })
     }
 

@@ -166,6 +166,19 @@ fn an_election_during_a_delivery_loses_neither_the_message_nor_its_all_clear() {
 }
 
 #[test]
+fn a_refusal_after_an_election_does_not_lose_the_all_clear() {
+    let mut leader = Leader { loses_responses: true, ..Leader::with_nodes(2) };
+    leader.set_node_state("n1", NodeState::Down);
+    assert_eq!(leader.run(100), ["ops < Error: n1 is down"]);
+    let mut leader = Leader { loses_responses: false, failing: "ops", ..leader };
+    leader.elect();
+    leader.set_node_state("n1", NodeState::Ready);
+    assert_eq!(leader.run(80), NOTHING);
+    leader.failing = "";
+    assert_eq!(leader.run(60), ["ops < Resolved: n1 is down"]);
+}
+
+#[test]
 fn a_finding_keeps_its_start_and_ends_only_by_a_new_result() {
     let mut leader = Leader::with_nodes(1);
     let low = Finding::warning("disk", "/a is low", "Free space");
