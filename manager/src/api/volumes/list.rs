@@ -179,6 +179,7 @@ fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
     let text = match copy.map(|copy| copy.state) {
         _ if is_staging => "incomplete",
         Some(CopyState::Kept) => "kept copy",
+        None if swarm_volumes::replaced_volume_origin(&name).is_some() => "kept copy",
         _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",
         _ => copy.and_then(|copy| copy.problem()).unwrap_or_default(),
     };
