@@ -47,7 +47,7 @@ run_backups() {
 	[ -x "$prefix/bin/minio" ] || micromamba create -q -y -p "$prefix" -c conda-forge garage=2.2.0 minio-server=2025.01 || return
 	sh scripts/fetch.sh oldest-docker newest-docker restic || return
 	for server in garage minio; do
-		for scenario in "disaster:" "faults of a backup:"; do run_checks "SWARM_S3_SERVER=$prefix/bin/$server" "$scenario" || return; done
+		for scenario in "disaster:" "of a backup:"; do run_checks "SWARM_S3_SERVER=$prefix/bin/$server" "$scenario" || return; done
 	done
 }
 

@@ -2,6 +2,7 @@
 
 mod disaster;
 mod faults;
+mod freezes;
 
 use anyhow::{Context as _, Result, ensure};
 use swarm_testkit::{Cluster, Output, S3Server, Testbed, run_with_timeout, tool_dir};
@@ -12,7 +13,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let mut scenarios = vec![disaster::scenario()];
     // Only `make test-long` has the time.
     if std::env::var_os("SWARM_S3_SERVER").is_some() {
-        scenarios.push(faults::scenario());
+        scenarios.extend([faults::scenario(), freezes::scenario()]);
     }
     scenarios
 }
