@@ -19,10 +19,10 @@ fn back_up_except(world: &mut World, failing: &str) {
             key: BackupKey::from_random([1; 32]),
             schedule: "@daily".to_owned(),
             timezone: "UTC".to_owned(),
-            retention: "last=9".parse().unwrap(),
+            retention: "last=9".parse().expect("the retention is valid"),
             enabled_at: None,
         };
-        world.commit(Actor::Operator, backups::enable(&world.state, settings, &[], world.now).unwrap());
+        world.commit(Actor::Operator, backups::enable(&world.state, settings, &[], world.now).expect("the settings are valid"));
     }
     reconcile_sources(world);
     let is_up = |node| world.state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready);
@@ -76,7 +76,7 @@ fn end_pass(world: &mut World, result: Result<(), &str>) {
 /// Restores the state of the world. Its nodes have yet to return.
 fn restored(mut world: World) -> World {
     world.history_limit(5);
-    let cluster = Cluster { restored_at: Some(world.now), ..Cluster::clone(world.state.cluster().unwrap()) };
+    let cluster = Cluster { restored_at: Some(world.now), ..Cluster::clone(world.state.cluster().expect("the cluster exists")) };
     world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
     world.commit(Actor::Operator, plan_data_recovery(&world.state, world.now));
     world
@@ -100,7 +100,10 @@ fn recover(world: &mut World) -> String {
 
 fn complete(world: &mut World) {
     for moving in Vec::from_iter(world.state.volumes().active_moves().map(|moving| moving.id)).repeat(2) {
-        world.commit(Actor::Planner, end_copy_pass(&world.state, world.state.volumes().volume_move(moving).unwrap(), Ok(()), world.now));
+        world.commit(
+            Actor::Planner,
+            end_copy_pass(&world.state, world.state.volumes().volume_move(moving).expect("it is stored"), Ok(()), world.now),
+        );
         world.settle_for(1);
     }
     assert_eq!(world.state.volumes().active_moves().count(), 0);
