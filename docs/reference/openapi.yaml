@@ -220,6 +220,31 @@ paths:
       summary: Stream a consistent copy of the cluster's state
       x-right: cluster
       x-served-by: manager
+  /swarm/backup-runs:
+    get:
+      description: ''
+      operationId: listBackupRuns
+      parameters:
+      - description: Selects this run instead, also if it is one of the last that have ended.
+        in: query
+        name: id
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/BackupRunStatus'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the active backups and verifications with their progress
+      x-right: read
+      x-served-by: manager
   /swarm/backup/saved:
     post:
       description: A client calls it after it has stored a backup. The metrics show the time.
@@ -232,6 +257,134 @@ paths:
           $ref: '#/components/responses/Error'
       summary: Record the present time as the time of the last backup
       x-right: cluster
+      x-served-by: manager
+  /swarm/backups:
+    get:
+      description: Serves `swarm backup ls`. The response has no key and no credentials.
+      operationId: listBackups
+      parameters:
+      - description: Selects the sources with this name, and lists all their snapshots.
+        in: query
+        name: name
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BackupListing'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the data with and without backups
+      x-right: read
+      x-served-by: manager
+  /swarm/backups/accept:
+    post:
+      description: Serves `swarm backup accept`.
+      operationId: acceptBackupLoss
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupSelection'
+        required: true
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Let the backups from before a loss of data expire
+      x-right: deploy
+      x-served-by: manager
+  /swarm/backups/disable:
+    post:
+      description: The existing ones can still be verified and restored.
+      operationId: disableBackups
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BackupSettingsStatus'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Stop the backups and their active runs
+      x-right: cluster
+      x-served-by: manager
+  /swarm/backups/enable:
+    post:
+      description: A target that the leader cannot write or open gets status 502.
+      operationId: enableBackups
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupEnableRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BackupSettingsStatus'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Enable the backups, or change their settings
+      x-right: cluster
+      x-served-by: manager
+  /swarm/backups/run:
+    post:
+      description: It also saves the other volumes of the same tasks, the images and the state.
+      operationId: startBackup
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupSelection'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StartedBackupRun'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start a backup
+      x-right: scale
+      x-served-by: manager
+  /swarm/backups/verify:
+    post:
+      description: ''
+      operationId: verifyBackups
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupSelection'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StartedBackupRun'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start to read backups back from the target
+      x-right: scale
       x-served-by: manager
   /swarm/build:
     post:
@@ -863,6 +1016,65 @@ paths:
         default:
           $ref: '#/components/responses/Error'
       summary: Start the cluster of a backup, with this host as its only manager
+      x-right: cluster
+      x-served-by: agent
+  /swarm/restore/target:
+    post:
+      description: The host must not be in a swarm. The response comes when the manager is ready. The volumes return afterwards, as moves.
+      operationId: restoreFromTarget
+      parameters:
+      - description: The address or interface to listen on, with an optional port. The default is `0.0.0.0:2377`.
+        in: query
+        name: ListenAddr
+        required: false
+        schema:
+          type: string
+      - description: The address, interface or host name that other nodes connect to, with an optional port. The default is detected.
+        in: query
+        name: AdvertiseAddr
+        required: false
+        schema:
+          type: string
+      - description: The address or interface for VXLAN. The default is the advertised address.
+        in: query
+        name: DataPathAddr
+        required: false
+        schema:
+          type: string
+      - description: The availability of this node. The default is `active`.
+        in: query
+        name: Availability
+        required: false
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ClusterRestore'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: string
+          description: The id of this node.
+        '400':
+          $ref: '#/components/responses/Error'
+          description: The request is invalid, the key is wrong, or the target has no intact backup.
+        '500':
+          $ref: '#/components/responses/Error'
+          description: The manager did not start with this backup, or the agent could not save its state.
+        '502':
+          $ref: '#/components/responses/Error'
+          description: The target did not respond.
+        '503':
+          $ref: '#/components/responses/Error'
+          description: This host or its dockerd is already in a swarm, or the operation was interrupted.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start the cluster of the newest backup in a target, with its volumes and images
       x-right: cluster
       x-served-by: agent
   /swarm/routes:
@@ -1981,7 +2193,7 @@ paths:
       x-served-by: manager
   /swarm/volume-moves:
     get:
-      description: Serves `swarm volume move`.
+      description: Serves `swarm volume move`. A restore counts as a move. Other users than the admins of the cluster get only the restores of their stacks.
       operationId: listVolumeMoves
       parameters: []
       responses:
@@ -1996,7 +2208,7 @@ paths:
         default:
           $ref: '#/components/responses/Error'
       summary: List the running moves of volumes, and the last ended ones
-      x-right: cluster
+      x-right: read
       x-served-by: manager
   /swarm/volume-uses:
     get:
@@ -2126,7 +2338,7 @@ paths:
       x-served-by: manager
   /swarm/volumes/{id}/cancel-move:
     post:
-      description: Serves `swarm volume move --cancel`.
+      description: Serves `swarm volume move --cancel`. A deployer may cancel only a restore.
       operationId: cancelVolumeMove
       parameters:
       - in: path
@@ -2144,7 +2356,7 @@ paths:
         default:
           $ref: '#/components/responses/Error'
       summary: Cancel the move of a volume
-      x-right: cluster
+      x-right: deploy
       x-served-by: manager
   /swarm/volumes/{id}/export:
     post:
@@ -2271,6 +2483,52 @@ paths:
           $ref: '#/components/responses/Error'
       summary: Start to move a volume and its tasks to another node
       x-right: cluster
+      x-served-by: manager
+  /swarm/volumes/{id}/restore:
+    post:
+      description: Serves `swarm volume restore`.
+      operationId: restoreVolume
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The target. The default is the node of the volume, or else the choice of the scheduler.
+        in: query
+        name: node
+        required: false
+        schema:
+          type: string
+      - description: The node whose backups count, if several nodes have some.
+        in: query
+        name: from
+        required: false
+        schema:
+          type: string
+      - description: Takes the newest backup until this time, in RFC 3339.
+        in: query
+        name: at
+        required: false
+        schema:
+          type: string
+      - description: Names a new volume that gets the files. No task stops.
+        in: query
+        name: as
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StartedVolumeMove'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start to restore a volume from a backup
+      x-right: deploy
       x-served-by: manager
   /swarm/watch:
     get:
@@ -2522,6 +2780,33 @@ components:
       - Message
       - Decisions
       type: object
+    BackupEnableRequest:
+      description: An absent setting keeps its stored value, or else gets its default.
+      properties:
+        Force:
+          description: Accepts a target that lacks the recorded backups. The cluster then forgets them.
+          type: boolean
+        Keep:
+          type:
+          - string
+          - 'null'
+        Key:
+          $ref: '#/components/schemas/BackupKey'
+        Schedule:
+          description: A cron expression.
+          type:
+          - string
+          - 'null'
+        Target:
+          $ref: '#/components/schemas/BackupTarget'
+        Timezone:
+          type:
+          - string
+          - 'null'
+      required:
+      - Target
+      - Key
+      type: object
     BackupHeader:
       description: The origin of a backup, and the number of its objects by kind.
       properties:
@@ -2571,6 +2856,284 @@ components:
       - Networks
       - Secrets
       - Configs
+      type: object
+    BackupKey:
+      description: The line in a key file. It is also the password of each restic repository.
+      type: string
+    BackupListing:
+      properties:
+        Settings:
+          anyOf:
+          - $ref: '#/components/schemas/BackupSettingsStatus'
+          - type: 'null'
+          description: Null if backups were never enabled.
+        Sources:
+          items:
+            $ref: '#/components/schemas/BackupSourceStatus'
+          type: array
+      required:
+      - Settings
+      - Sources
+      type: object
+    BackupPage:
+      properties:
+        Rows:
+          items:
+            $ref: '#/components/schemas/BackupSourceStatus'
+          type: array
+        Settings:
+          anyOf:
+          - $ref: '#/components/schemas/BackupSettingsStatus'
+          - type: 'null'
+          description: Null if backups were never enabled.
+        Total:
+          description: The number of matching rows on all pages.
+          minimum: 0
+          type: integer
+      required:
+      - Total
+      - Rows
+      - Settings
+      type: object
+    BackupRunStatus:
+      properties:
+        EndedAt:
+          format: date-time
+          type:
+          - string
+          - 'null'
+        ID:
+          type: string
+        IsVerification:
+          type: boolean
+        StartedAt:
+          format: date-time
+          type: string
+        Steps:
+          items:
+            $ref: '#/components/schemas/BackupStepStatus'
+          type: array
+        Warnings:
+          description: After the end, the problems of the sources whose step has succeeded.
+          items:
+            type: string
+          type: array
+      required:
+      - ID
+      - IsVerification
+      - StartedAt
+      - EndedAt
+      - Steps
+      - Warnings
+      type: object
+    BackupSelection:
+      description: An empty field selects everything that the client sees.
+      properties:
+        Names:
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        Stack:
+          type: string
+      type: object
+    BackupSettingsStatus:
+      properties:
+        Keep:
+          type: string
+        NextRunAt:
+          description: Null while backups are disabled, and in a rehearsal.
+          format: date-time
+          type:
+          - string
+          - 'null'
+        Schedule:
+          type: string
+        Timezone:
+          type: string
+        URL:
+          description: Empty for a client of named stacks.
+          type: string
+      required:
+      - URL
+      - Schedule
+      - Timezone
+      - Keep
+      - NextRunAt
+      type: object
+    BackupSnapshotStatus:
+      properties:
+        AddedBytes:
+          description: The growth of the repository.
+          minimum: 0
+          type: integer
+        Bytes:
+          minimum: 0
+          type: integer
+        Files:
+          minimum: 0
+          type: integer
+        ID:
+          description: restic's id.
+          type: string
+        Time:
+          format: date-time
+          type: string
+      required:
+      - ID
+      - Time
+      - Files
+      - Bytes
+      - AddedBytes
+      type: object
+    BackupSourceStatus:
+      properties:
+        Condition:
+          enum:
+          - failed
+          - verification failed
+          - overdue
+          - shrunk
+          - prune failed
+          - not covered
+          - pending
+          - running
+          - ok
+          - retired
+          type: string
+        ID:
+          description: Null for data without a repository.
+          type:
+          - string
+          - 'null'
+        Kind:
+          enum:
+          - state
+          - images
+          - volume
+          - bind
+          type: string
+        Name:
+          description: '`state`, `images`, the name of a volume or the path of a bind.'
+          type: string
+        Node:
+          description: A host name. Empty for the state and the images.
+          type: string
+        NodeID:
+          type:
+          - string
+          - 'null'
+        Reason:
+          description: Explains the condition. May be empty.
+          type: string
+        Repository:
+          description: The argument of `restic -r`. Empty for a client of named stacks.
+          type: string
+        SnapshotCount:
+          minimum: 0
+          type: integer
+        Snapshots:
+          description: Newest first. Only the newest, unless the request names the source.
+          items:
+            $ref: '#/components/schemas/BackupSnapshotStatus'
+          type: array
+        Stack:
+          type: string
+        VerifiedAt:
+          description: The end of the last verification, if it has passed.
+          format: date-time
+          type:
+          - string
+          - 'null'
+      required:
+      - ID
+      - Kind
+      - Name
+      - Node
+      - NodeID
+      - Stack
+      - Condition
+      - Reason
+      - Repository
+      - SnapshotCount
+      - Snapshots
+      - VerifiedAt
+      type: object
+    BackupStepStatus:
+      description: The part of a run that concerns one source.
+      properties:
+        AddedBytes:
+          description: After a success, what the newest snapshot has added to the repository.
+          minimum: 0
+          type: integer
+        DoneBytes:
+          minimum: 0
+          type: integer
+        Error:
+          type: string
+        Kind:
+          enum:
+          - state
+          - images
+          - volume
+          - bind
+          type: string
+        Name:
+          description: '`state`, `images`, the name of a volume or the path of a bind.'
+          type: string
+        Node:
+          description: A host name. Empty for the state and the images.
+          type: string
+        NodeID:
+          type:
+          - string
+          - 'null'
+        Stack:
+          type: string
+        State:
+          enum:
+          - waiting
+          - running
+          - succeeded
+          - failed
+          type: string
+        TotalBytes:
+          description: Zero while it is unknown. After a success, the size of the newest snapshot.
+          minimum: 0
+          type: integer
+      required:
+      - Kind
+      - Name
+      - Node
+      - NodeID
+      - Stack
+      - State
+      - Error
+      - DoneBytes
+      - TotalBytes
+      - AddedBytes
+      type: object
+    BackupTarget:
+      description: A bucket or a directory for backups. An empty field has the default of the AWS tools.
+      properties:
+        AccessKeyID:
+          description: Without it, the leader uses the role of its EC2 instance.
+          type: string
+        CABundle:
+          description: Additional root certificates for the endpoint, as PEM.
+          type: string
+        Endpoint:
+          description: The URL of an S3 service other than Amazon's.
+          type: string
+        Region:
+          type: string
+        SecretAccessKey:
+          type: string
+        SessionToken:
+          type: string
+        URL:
+          description: '`s3://BUCKET[/PREFIX]` or `file:///DIRECTORY`.'
+          type: string
       type: object
     BuildEvent:
       description: A complete response ends with `Built` or `Error`.
@@ -2832,6 +3395,27 @@ components:
       - Names
       - Unplaced
       type: object
+    ClusterRestore:
+      additionalProperties: false
+      description: Starts the cluster of the newest backup in a target, with its volumes and images.
+      properties:
+        Key:
+          $ref: '#/components/schemas/BackupKey'
+        Rehearsal:
+          description: Makes the cluster a rehearsal that runs only these stacks. The list may be empty.
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+          uniqueItems: true
+        Target:
+          $ref: '#/components/schemas/BackupTarget'
+          description: It replaces the target that the backup has stored.
+      required:
+      - Target
+      - Key
+      type: object
     ComposeProject:
       description: Lets the manager decide what the binds and the volumes of a file with Compose's meaning become.
       properties:
@@ -2858,12 +3442,19 @@ components:
             type: string
           type: array
           uniqueItems: true
+        WithoutRestart:
+          description: The services for which the file has no restart policy.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
       required:
       - Name
       - Folder
       - Hostname
       - FolderInode
       - VolumeKeys
+      - WithoutRestart
       - RelativeBinds
       type: object
     ConvertRequest:
@@ -3370,7 +3961,7 @@ components:
       description: The result of one check.
       properties:
         Advice:
-          description: The action that the operator should take. Empty if the check passed.
+          description: The action that the operator should take. A check that has passed has one only if it is a note.
           type: string
         Check:
           description: A stable name for scripts. `docs/guides/troubleshooting.md` lists the names.
@@ -3552,6 +4143,7 @@ components:
       - user
       - task
       - alert
+      - backup
       type: string
     LineStream:
       oneOf:
@@ -5573,6 +6165,13 @@ components:
       - Usage
       - Policy
       type: object
+    StartedBackupRun:
+      properties:
+        ID:
+          type: string
+      required:
+      - ID
+      type: object
     StartedRun:
       description: The response to `POST /swarm/services/{id}/run`.
       properties:
@@ -5602,6 +6201,11 @@ components:
           - completed
           - failed
           type: string
+        Restore:
+          anyOf:
+          - $ref: '#/components/schemas/VolumeRestoreStatus'
+          - type: 'null'
+          description: Present if the files come from a backup.
         Source:
           description: A host name.
           type: string
@@ -5658,6 +6262,9 @@ components:
           - Total
           - Rows
           type: object
+        backups:
+          $ref: '#/components/schemas/BackupPage'
+          description: 'Sort keys: name, state.'
         configs:
           properties:
             Rows:
@@ -5875,6 +6482,7 @@ components:
       - secrets
       - configs
       - volumes
+      - backups
       - usage
       - routes
       - alerts
@@ -6266,6 +6874,11 @@ components:
           - completed
           - failed
           type: string
+        Restore:
+          anyOf:
+          - $ref: '#/components/schemas/VolumeRestoreStatus'
+          - type: 'null'
+          description: Present if the files come from a backup.
         Source:
           description: A host name.
           type: string
@@ -6307,6 +6920,19 @@ components:
       - Total
       - Rows
       - SilentNodes
+      type: object
+    VolumeRestoreStatus:
+      properties:
+        TakenAt:
+          description: The time of the backup.
+          format: date-time
+          type: string
+        TotalBytes:
+          minimum: 0
+          type: integer
+      required:
+      - TakenAt
+      - TotalBytes
       type: object
     VolumeRow:
       properties:
