@@ -1,6 +1,7 @@
 //! Decides which volumes return together, from which snapshots, and which tasks follow them.
 
 use crate::{
+    predicates::is_node_gone,
     service_status::replicas,
     volumes::{
         missing_data::backup_of,
@@ -87,8 +88,9 @@ impl<'a> RestoreGroup<'a> {
 
     fn connected_data(self, name: &str, connects: impl Fn(&UsingSlot<'_>, &SlotMount<'_>) -> bool) -> BTreeSet<String> {
         let mut names = BTreeSet::from([name.to_owned()]);
-        let has_copy = self.copy(name).is_some();
-        let is_forgotten = |other: &str| has_copy && self.state.volumes().named(other).is_some() && self.copy(other).is_none();
+        // On a live node, a missing copy may also have been deleted, and its task must not start without it.
+        let may_forget = self.copy(name).is_some() && is_node_gone(self.state, self.home);
+        let is_forgotten = |other: &str| may_forget && self.state.volumes().named(other).is_some() && self.copy(other).is_none();
         let mut unvisited = vec![name.to_owned()];
         while let Some(name) = unvisited.pop() {
             for user in self.users(&name) {
@@ -102,7 +104,26 @@ impl<'a> RestoreGroup<'a> {
                 }
             }
         }
+        names.extend(self.left_with(name).into_iter().filter(|other| !is_forgotten(other)));
         names
+    }
+
+    /// Removed services have no specs, so their data belongs together if it was last frozen together.
+    fn left_with(self, name: &str) -> Vec<String> {
+        let Some(own) = self.backup(name).and_then(BackupSource::location).filter(|_| self.users(name).is_empty()) else {
+            return Vec::new();
+        };
+        let locations = self.state.backups().sources().filter_map(|source| source.location());
+        locations
+            .filter(|it| it.node == own.node && it.stack == own.stack && it.slots.keys().any(|service| own.slots.contains_key(service)))
+            .filter(|it| self.was_last_frozen_with(name, &it.name) && self.users(&it.name).is_empty())
+            .map(|it| it.name.clone())
+            .collect()
+    }
+
+    pub(super) fn was_last_frozen_with(self, name: &str, other: &str) -> bool {
+        let frozen_at = |name: &str| self.backup(name)?.snapshots.last().filter(|last| !last.is_dump).map(|last| last.time);
+        frozen_at(name).is_some_and(|time| frozen_at(other) == Some(time))
     }
 
     /// Prefers the newest time at which all of the `restored` volumes that a task writes with this one have a snapshot.

@@ -98,7 +98,8 @@ pub(super) fn plan_restore(
     };
     // A label has excluded such a volume since its last backup.
     let is_retired = |name: &str| group.backup(name).is_none_or(|source| source.is_retired);
-    let current = BTreeSet::from_iter(related.iter().filter(|other| !is_retired(other) || is_retired(name)).cloned());
+    let is_current = |other: &&String| !is_retired(other) || is_retired(name) || group.was_last_frozen_with(name, other);
+    let current = BTreeSet::from_iter(related.iter().filter(is_current).cloned());
     let choose = |other: &String| Some((request.beside.unwrap_or(other).to_owned(), group.choose_snapshot(other, &current, request.at)?));
     let snapshots = BTreeMap::from_iter(current.iter().filter_map(choose));
     if !snapshots.contains_key(request.beside.unwrap_or(name)) {

@@ -303,3 +303,22 @@ fn a_forgotten_volume_does_not_hold_back_the_others_of_its_task() {
     complete(&mut world);
     assert_eq!(location(&mut world, "db.1"), "n2");
 }
+
+#[test]
+fn the_volumes_of_a_removed_service_return_together() {
+    let mut world = saved(World::with_nodes(1).service_with("db", 1, sticky("data wal")).service_with("web", 1, sticky("files")));
+    world.remove("db");
+    world.remove("web");
+    recover(&mut world);
+    assert_eq!(restore(&mut world, of("data"), ""), "data@n1#1 wal@n1#1 to n1");
+}
+
+#[test]
+fn a_volume_without_a_copy_on_a_live_node_returns_with_the_others() {
+    let mut world = saved(World::with_nodes(1).service_with("db", 1, sticky("data wal")));
+    let mut record = swarm_state::Volume::clone(world.state.volumes().named("wal").unwrap());
+    record.copies.clear();
+    let source = BackupSource { is_retired: true, ..BackupSource::clone(world.state.backups().sources_of("wal").next().unwrap().0) };
+    world.commit(Actor::Operator, [Object::Volume(Arc::new(record)), Object::BackupSource(Arc::new(source))].map(Change::update).into());
+    assert_eq!(restore(&mut world, of("data"), ""), "data@n1#1 wal@n1#1 to n1");
+}
