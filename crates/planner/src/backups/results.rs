@@ -1,8 +1,7 @@
 //! Stores the outcome of a step in its sources and its run.
 
 use super::{
-    coverage::CoveredData,
-    retention::{add_snapshot, has_newest},
+    retention::{add_snapshot, expire_snapshots, has_newest},
     runs::put_run,
     sources::SourceDrafts,
     steps::{BackupStep, StepAction, VERIFICATION_PARTS},
@@ -31,15 +30,16 @@ pub fn record_step(state: &State, step: &BackupStep, outcome: &Result<StepOutput
     let Some(settings) = state.backups().settings().filter(|_| step.is_current(state)) else { return Vec::new() };
     let mut sources = SourceDrafts::new(state);
     let mut run = step.run.and_then(|id| state.backups().run(id)).map(|run| (**run).clone());
+    let mut saved = Vec::new();
     for (index, before) in step.sources.iter().enumerate() {
         let Some(source) = sources.edit(before.id) else { continue };
         let outcome = outcome.as_ref().map_err(|error| printable(error));
         let result = match &step.action {
             StepAction::Verify(part) => record_verification(source, *part, outcome, now),
             StepAction::Prune => record_prune(source, before, outcome, now),
-            action => {
-                let data = if let StepAction::SaveData(_, data) = action { data.get(index) } else { None };
-                let result = outcome.and_then(|output| record_snapshot(source, settings, data, output, index));
+            _ => {
+                let result = outcome.and_then(|output| record_snapshot(source, output, index));
+                saved.extend(result.is_ok().then_some(index));
                 record_attempt(&mut source.last_backup, result, now)
             }
         };
@@ -47,6 +47,7 @@ pub fn record_step(state: &State, step: &BackupStep, outcome: &Result<StepOutput
             run.results.insert(before.id, Some(result));
         }
     }
+    apply_retention(&mut sources, settings, step, &saved);
     let mut changes = Vec::from_iter(run.map(put_run));
     if let (StepAction::SaveState, Ok(output), Some(cluster)) = (&step.action, outcome, state.cluster()) {
         release_expired(&mut sources, &output.saved_records);
@@ -56,19 +57,23 @@ pub fn record_step(state: &State, step: &BackupStep, outcome: &Result<StepOutput
     changes
 }
 
-fn record_snapshot(
-    source: &mut BackupSource,
-    settings: &BackupSettings,
-    data: Option<&CoveredData>,
-    output: &StepOutput,
-    index: usize,
-) -> Result<(), String> {
-    let snapshot = output.snapshots.get(index).ok_or("the backup ended without a snapshot")?;
-    let retentions = data.into_iter().flat_map(|data| &data.retentions).map(|own| own.unwrap_or(settings.retention));
-    let retention = retentions.reduce(Retention::union).unwrap_or(settings.retention);
-    add_snapshot(source, snapshot.clone(), retention, &find_zone(&settings.timezone).unwrap_or(TimeZone::UTC));
+fn record_snapshot(source: &mut BackupSource, output: &StepOutput, index: usize) -> Result<(), String> {
+    add_snapshot(source, output.snapshots.get(index).ok_or("the backup ended without a snapshot")?.clone());
     source.images.clone_from(&output.images);
     Ok(())
+}
+
+/// `saved` has the positions of the step's sources with a new snapshot. A held snapshot needs those that were frozen with it.
+fn apply_retention(sources: &mut SourceDrafts<'_>, settings: &BackupSettings, step: &BackupStep, saved: &[usize]) {
+    let snapshots = step.sources.iter().filter_map(|before| sources.all.get(&before.id)).flat_map(|source| &source.snapshots);
+    let held_times = BTreeSet::from_iter(snapshots.filter(|it| it.held_below_bytes.is_some()).map(|it| it.time));
+    for &index in saved {
+        let Some(source) = sources.edit(step.sources[index].id) else { continue };
+        let data = if let StepAction::SaveData(_, data) = &step.action { data.get(index) } else { None };
+        let retentions = data.into_iter().flat_map(|data| &data.retentions).map(|own| own.unwrap_or(settings.retention));
+        let retention = retentions.reduce(Retention::union).unwrap_or(settings.retention);
+        expire_snapshots(source, retention, &find_zone(&settings.timezone).unwrap_or(TimeZone::UTC), &held_times);
+    }
 }
 
 /// The saved state may name a snapshot that has expired since. A restore does not need it to find the snapshots of the state itself.

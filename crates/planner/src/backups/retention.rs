@@ -15,8 +15,8 @@ const SHRINK_BYTES_MIN: u64 = 1 << 20;
 /// Exceeds the difference between the clocks of two leaders.
 const UNRECORDED_AGE_MIN: Duration = Duration::from_secs(24 * 3600);
 
-/// Adds a snapshot, and moves those that the retention drops to `expired`.
-pub(super) fn add_snapshot(source: &mut BackupSource, new: BackupSnapshot, retention: Retention, zone: &TimeZone) {
+/// Holds the earlier snapshots if the new one is much smaller.
+pub(super) fn add_snapshot(source: &mut BackupSource, new: BackupSnapshot) {
     for snapshot in &mut source.snapshots {
         snapshot.held_below_bytes.take_if(|bytes| new.bytes >= *bytes);
     }
@@ -30,7 +30,11 @@ pub(super) fn add_snapshot(source: &mut BackupSource, new: BackupSnapshot, reten
     // A backup of unchanged images confirms the last snapshot.
     source.snapshots.retain(|snapshot| snapshot.id != new.id);
     source.snapshots.push(new);
-    let mut kept = BTreeSet::new();
+}
+
+/// Moves the snapshots that the retention drops to `expired`. Another volume of the same tasks holds its snapshots of `held_times`.
+pub(super) fn expire_snapshots(source: &mut BackupSource, retention: Retention, zone: &TimeZone, held_times: &BTreeSet<Timestamp>) {
+    let mut kept = BTreeSet::from_iter(source.snapshots.iter().filter(|it| held_times.contains(&it.time)).map(|it| it.id.clone()));
     for (period, count) in retention.counts() {
         let mut periods = BTreeSet::new();
         let newest_first = source.snapshots.iter().rev().filter(|snapshot| snapshot.held_below_bytes.is_none());

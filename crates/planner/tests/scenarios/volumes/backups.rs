@@ -14,7 +14,7 @@ const DAY: u64 = 24 * HOUR;
 struct Leader {
     world: World,
     repositories: BTreeMap<String, Vec<BackupSnapshot>>,
-    /// The size of the next snapshots.
+    /// The size of the next snapshots, except those of the volume `config`.
     bytes: u64,
     /// The step with this description fails.
     failing: &'static str,
@@ -82,7 +82,8 @@ impl Leader {
                 }
                 _ => {
                     let id = self.world.state.applied().to_string();
-                    stored.push(BackupSnapshot { id, time: self.world.now, bytes: self.bytes, ..BackupSnapshot::default() });
+                    let bytes = if source.name() == "config" { 1 } else { self.bytes };
+                    stored.push(BackupSnapshot { id, time: self.world.now, bytes, ..BackupSnapshot::default() });
                     output.snapshots.extend(stored.last().cloned());
                 }
             }
@@ -255,6 +256,19 @@ fn a_volume_that_is_suddenly_empty_pushes_out_nothing_until_it_is_back_or_accept
         }
         assert_eq!((leader.nights(1), leader.source("data").shrunk_from()), (2, None));
     }
+}
+
+#[test]
+fn a_held_snapshot_keeps_those_that_were_frozen_with_it() {
+    let mut leader = Leader::new(World::with_nodes(1).service_with("db", 1, sticky("config data")), "last=1");
+    leader.nights(1);
+    let good = leader.source("config").snapshots[0].clone();
+    leader.bytes = 0;
+    leader.nights(3);
+    assert_eq!(leader.source("config").snapshots[0], good);
+    leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
+    leader.nights(1);
+    assert_eq!(leader.source("config").snapshots.len(), 1);
 }
 
 #[test]
