@@ -43,7 +43,12 @@ pub(super) fn next_verification_at(source: &BackupSource, now: Timestamp) -> Opt
     source.snapshots.first()?;
     let last = source.last_verification.as_ref();
     let since = last.map_or(source.created_at, |attempt| attempt.ended_at);
-    Some(if since.since(now) > SKEW_MAX { now } else { last.and_then(retry_at).unwrap_or(since.after(VERIFICATION_PERIOD)) })
+    let is_requested = source.next_part.is_none() && last.is_none_or(|attempt| attempt.failure.is_none());
+    Some(if is_requested || since.since(now) > SKEW_MAX {
+        now
+    } else {
+        last.and_then(retry_at).unwrap_or(since.after(VERIFICATION_PERIOD))
+    })
 }
 
 fn retry_at(attempt: &BackupAttempt) -> Option<Timestamp> {

@@ -9,8 +9,8 @@ use crate::{
     predicates::is_node_gone,
     volumes::{commands::transfer_slots, records::VolumeRecords},
 };
-use std::collections::BTreeSet;
-use swarm_state::{BackupSource, Change, CopyRecovery, Node, RestoreKind, State, VolumeMove, VolumeRestore};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::{BackupSource, Change, CopyRecovery, Node, Object, RestoreKind, State, VolumeMove, VolumeRestore};
 use swarm_types::{Timestamp, volumes::MovePhase};
 
 /// Stores the result of the download, of the installation, or of undoing it.
@@ -23,6 +23,9 @@ pub(super) fn end_restore_pass(
 ) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
     let mut changes = Vec::new();
+    if result.is_err() && moving.phase == MovePhase::Copying {
+        changes.extend(request_verification(state, restore));
+    }
     let enter = |phase| VolumeMove { phase, phase_since: now, ..moving.clone() };
     let target = result.and_then(|()| state.node(moving.target).ok_or_else(|| "the node was removed".to_owned()));
     match (target, moving.phase) {
@@ -46,6 +49,12 @@ pub(super) fn end_restore_pass(
     }
     changes.extend(records.changes());
     changes
+}
+
+/// A download may have met damage. Only a verification reports that, and keeps the next backup from building on it.
+fn request_verification(state: &State, restore: &VolumeRestore) -> Vec<Change> {
+    let sources = state.backups().sources().filter(|source| restore.snapshots.values().any(|it| it.repository == source.repository));
+    sources.map(|source| Change::update(Object::BackupSource(Arc::new(BackupSource { next_part: None, ..(**source).clone() })))).collect()
 }
 
 fn switch_copy(records: &mut VolumeRecords<'_>, group: RestoreGroup<'_>, name: &str, target: &Node, now: Timestamp) {

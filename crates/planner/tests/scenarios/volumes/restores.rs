@@ -322,3 +322,12 @@ fn a_volume_without_a_copy_on_a_live_node_returns_with_the_others() {
     world.commit(Actor::Operator, [Object::Volume(Arc::new(record)), Object::BackupSource(Arc::new(source))].map(Change::update).into());
     assert_eq!(restore(&mut world, of("data"), ""), "data@n1#1 wal@n1#1 to n1");
 }
+
+#[test]
+fn a_failed_download_starts_a_verification() {
+    let mut world = saved(database());
+    restore(&mut world, of("data"), "");
+    end_pass(&mut world, Err("the backup is damaged"));
+    reconcile_sources(&mut world);
+    assert!(world.state.backups().active_runs().any(|run| run.kind == swarm_state::BackupRunKind::RegularVerification));
+}
