@@ -5,11 +5,12 @@ use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use swarm_types::ClusterId;
+use swarm_types::{ClusterId, backup::BackupKey};
 use tempfile::NamedTempFile;
 
 const PARTIAL_PREFIX: &str = ".swarm-backup-";
 const PARTIAL_SUFFIX: &str = ".partial";
+const KEY_FILE_BYTES_MAX: u64 = 4096;
 /// The width is fixed, so names sort by time.
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S.%6fZ";
 
@@ -32,6 +33,9 @@ impl Destination {
         // The rename would replace a device or a link such as `/dev/stdout`.
         if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
             return Err(io::Error::other("not a regular file or a directory"));
+        }
+        if is_key_file(path) {
+            return Err(io::Error::other("the file holds a key, and is never overwritten"));
         }
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         Ok(Self { directory: parent.unwrap_or(Path::new(".")).to_owned(), file: Some(path.to_owned()) })
@@ -93,6 +97,11 @@ impl Destination {
         }
         Ok(paths)
     }
+}
+
+fn is_key_file(path: &Path) -> bool {
+    path.metadata().is_ok_and(|metadata| metadata.len() <= KEY_FILE_BYTES_MAX)
+        && fs::read_to_string(path).is_ok_and(|text| BackupKey::parse(&text).is_ok() || text.contains("AGE-SECRET-KEY-"))
 }
 
 fn remove_if_unlocked(path: &Path) -> io::Result<()> {

@@ -116,13 +116,15 @@ fn a_passphrase_has_a_fixed_work_factor() {
 #[ignore = "needs age and zstd"]
 fn invalid_arguments_send_no_request() {
     let fixture = Fixture::new(cluster::daemon());
-    fixture.run_shell("echo >empty && mkfifo pipe");
+    fixture.run_shell("echo >empty && mkfifo pipe && printf %064d 7 >prod.key");
     fixture.assert_error("backup file", "always encrypted");
     fixture.assert_error("backup --passphrase-file empty file", "the passphrase is empty");
     fixture.assert_error("backup --recipients-file empty file", "no public key");
     fixture.assert_error("backup --recipients-file identity file", "not an age public key");
     fixture.assert_error("backup --recipients-file recipients --keep 1 file", "requires a directory");
     fixture.assert_error("backup --recipients-file recipients pipe", "not a regular file");
+    fixture.assert_error("backup --recipients-file recipients prod.key", "holds a key");
+    fixture.assert_error("backup --recipients-file recipients identity", "holds a key");
     for flags in ["--keep 0", "--every 0s", "--passphrase-file empty"] {
         assert_eq!(fixture.run(&format!("backup --recipients-file recipients {flags} out")).code, 125, "{flags}");
     }
