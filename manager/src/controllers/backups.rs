@@ -166,10 +166,11 @@ impl StepJob {
                 Ok(StepOutput { images, ..to_output(vec![snapshot]) })
             }
             StepAction::SaveState => {
+                // A restore takes the snapshot with the latest time, also after the clock went back.
+                let latest = runner.find_latest_time(order).await?.max(step.sources[0].snapshots.last().map(|last| last.time));
+                let time = latest.map_or(time, |latest| time.max(latest.after(Duration::from_millis(1))));
                 // A deposed leader must not save an old state under a newer time than its successor. So the time precedes this read.
                 let state = self.store.linearizable().await.map_err(|error| CopyError::Interrupted(error.to_string()))?;
-                // A restore takes the snapshot with the latest time, also after the clock went back.
-                let time = step.sources[0].snapshots.last().map_or(time, |last| time.max(last.time.after(Duration::from_millis(1))));
                 let saved_records = state.backups().clone();
                 let snapshot = runner.save_state(order, state, time).await?;
                 Ok(StepOutput { saved_records, ..to_output(vec![snapshot]) })

@@ -57,6 +57,17 @@ pub trait BackupRunner: Send + Sync {
 
     /// Runs an operation without a transfer.
     fn maintain<'a>(&'a self, order: &'a RepositoryOrder, operation: Operation) -> BackupFuture<'a, Report>;
+
+    /// Returns the time of the snapshot that `swarm restore` would take. An interrupted step may have left that one without a record.
+    fn find_latest_time<'a>(&'a self, order: &'a RepositoryOrder) -> BackupFuture<'a, Option<Timestamp>> {
+        Box::pin(async move {
+            match self.maintain(order, Operation::List).await {
+                // A missing or damaged repository still gets its backup. The prune after it reports the listing's error.
+                Err(CopyError::Refused(_)) => Ok(None),
+                listing => Ok(listing?.snapshots.iter().map(|snapshot| snapshot.time).max()),
+            }
+        })
+    }
 }
 
 /// Writes the stream that [`swarm_types::backup`] describes. It blocks, and makes many small writes.

@@ -69,6 +69,10 @@ impl BackupRunner for SimulatedVolumes {
         })
     }
 
+    fn find_latest_time<'a>(&'a self, _: &'a RepositoryOrder) -> BackupFuture<'a, Option<Timestamp>> {
+        Box::pin(async move { Ok(Some(self.bucket.contents().latest_state.0)) })
+    }
+
     fn maintain<'a>(&'a self, order: &'a RepositoryOrder, operation: Operation) -> BackupFuture<'a, Report> {
         Box::pin(async move {
             transfer().await?;
