@@ -162,6 +162,8 @@ fn read_graph() -> Result<Graph> {
 fn metadata() -> Result<Value> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["metadata", "--format-version", "1", "--locked"])
+        // For WebAssembly, even a digest depends on tokio.
+        .args(["--filter-platform", "x86_64-unknown-linux-gnu"])
         .current_dir(workspace_root()?)
         .output()
         .context("could not run cargo metadata")?;
