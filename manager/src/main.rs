@@ -36,7 +36,8 @@ fn main() -> ExitCode {
             return ExitCode::from(125);
         }
     };
-    let filter = match format!("{},openraft=warn,sled=warn,h2=warn", config.log_level).parse::<Targets>() {
+    // openraft warns of each heartbeat that takes longer than its interval, which is normal between distant managers.
+    let filter = match format!("{},openraft=warn,openraft::core::heartbeat=error,sled=warn,h2=warn", config.log_level).parse::<Targets>() {
         Ok(filter) => filter,
         Err(error) => {
             writeln!(io::stderr(), "invalid --log-level {:?}: {error}", config.log_level).ok();

@@ -5,7 +5,6 @@ mod latency;
 pub(crate) use latency::QuorumLatency;
 
 use axum::body::Body;
-use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture, future::Shared};
 use http::{Request, Response, Uri, header::CONTENT_TYPE};
 use rustls::ClientConfig;
@@ -147,11 +146,7 @@ impl Peers {
     /// Posts a MessagePack request and decodes the response. The caller sets the timeout.
     pub async fn call<T: Serialize, R: DeserializeOwned>(&self, addr: &str, path: &str, message: &T) -> Result<R, RpcError> {
         let encoded = rmp_serde::to_vec_named(message).map_err(|e| RpcError::codec(addr, e))?;
-        self.call_encoded(addr, path, encoded.into()).await
-    }
-
-    pub async fn call_encoded<R: DeserializeOwned>(&self, addr: &str, path: &str, message: Bytes) -> Result<R, RpcError> {
-        let request = Request::post(path).header(CONTENT_TYPE, headers::MSGPACK).body(Body::from(message));
+        let request = Request::post(path).header(CONTENT_TYPE, headers::MSGPACK).body(Body::from(encoded));
         let response = self.send(addr, request.map_err(|e| RpcError::codec(addr, e))?).await?;
         rmp_serde::from_slice(&read_response(addr, response, RESPONSE_BYTES_MAX).await?).map_err(|e| RpcError::codec(addr, e))
     }

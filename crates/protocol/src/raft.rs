@@ -1,6 +1,6 @@
 //! Raft membership and read-index messages.
 //!
-//! Appends and votes use openraft's own types.
+//! Appends and votes use openraft's own types, except for the manager's `AppendResponse`.
 
 use serde::{Deserialize, Serialize};
 use std::time::SystemTime;

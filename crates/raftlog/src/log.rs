@@ -8,24 +8,26 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use openraft::{LogId, RaftTypeConfig, Vote};
-use tokio::sync::{mpsc, oneshot, watch};
+use openraft::entry::RaftEntry;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::backend::{ByteBudget, MetaKey, StoredRecord, StoredRecords};
 use crate::codec;
 use crate::seal::{Label, RecordKind, Sealer};
 use crate::view::LogView;
 use crate::writer::{LogStatus, SharedBackend, WriteRequest, with_backend};
-use crate::{LogError, LogUsage, SyncTime};
+use crate::{LogError, LogId, LogTypes, LogUsage, SyncTime, Vote};
 
-/// Limits the entry bytes in one message to a follower, unless a single entry is larger. openraft waits only one heartbeat interval for the
-/// response.
+/// Limits the entry bytes in one message to a follower, unless a single entry is larger. Heartbeats share its connection.
 const REPLICATION_BYTES_MAX: usize = 1024 * 1024;
+/// Limits the entry bytes that wait for the disk, unless a single append is larger. A leader commits without its own disk, and a check of
+/// the free space does not see these bytes.
+const UNSYNCED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The encrypted log of one Raft member. The crate documentation lists its guarantees.
 ///
 /// Dropping the log finishes the queued writes and then closes the database, which [`status`](Self::status) reports.
-pub struct RaftLog<C: RaftTypeConfig<NodeId = u64>> {
+pub struct RaftLog<C: LogTypes> {
     reader: LogReader<C>,
     requests: mpsc::Sender<WriteRequest>,
     status: watch::Receiver<LogStatus>,
@@ -33,38 +35,40 @@ pub struct RaftLog<C: RaftTypeConfig<NodeId = u64>> {
     /// The sequence number of the last queued append.
     appends: u64,
     written: Arc<AtomicU64>,
-    vote: Option<Vote<u64>>,
-    committed: Option<LogId<u64>>,
+    /// Has one permit for each of [`UNSYNCED_BYTES_MAX`].
+    unsynced: Arc<Semaphore>,
+    committed: Option<LogId>,
 }
 
 /// Reads a log; cheap to clone. Keeps working until the log is closed.
-pub struct LogReader<C: RaftTypeConfig<NodeId = u64>> {
+pub struct LogReader<C: LogTypes> {
     shared: Arc<SharedLog<C>>,
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> Clone for LogReader<C> {
+impl<C: LogTypes> Clone for LogReader<C> {
     fn clone(&self) -> Self {
         LogReader { shared: Arc::clone(&self.shared) }
     }
 }
 
-struct SharedLog<C: RaftTypeConfig<NodeId = u64>> {
+struct SharedLog<C: LogTypes> {
     backend: SharedBackend,
     sealer: Sealer,
     path: PathBuf,
     view: Mutex<LogView<C::Entry>>,
+    vote: Mutex<Option<Vote>>,
     /// Whether reads block the caller instead of running on a blocking thread.
     in_place: bool,
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
+impl<C: LogTypes> RaftLog<C> {
     /// Reports when the log fails, and when the database is closed and can be reopened.
     pub fn status(&self) -> watch::Receiver<LogStatus> {
         self.status.clone()
     }
 
     /// If this id is beyond the newest snapshot, the member must be rebuilt from its peers.
-    pub fn last_purged(&self) -> Option<LogId<u64>> {
+    pub fn last_purged(&self) -> Option<LogId> {
         self.reader.shared.view().purged()
     }
 
@@ -107,7 +111,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
     }
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> LogReader<C>
+impl<C: LogTypes> LogReader<C>
 where
     C::Entry: Clone,
 {
@@ -137,10 +141,14 @@ where
     }
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> SharedLog<C> {
+impl<C: LogTypes> SharedLog<C> {
     fn view(&self) -> MutexGuard<'_, LogView<C::Entry>> {
         // Poisoned only if an entry's own `clone` panicked, which leaves the view as it was.
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn vote(&self) -> MutexGuard<'_, Option<Vote>> {
+        self.vote.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn stopped(&self, status: &watch::Receiver<LogStatus>) -> LogError {
@@ -153,7 +161,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SharedLog<C> {
     }
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> SharedLog<C>
+impl<C: LogTypes> SharedLog<C>
 where
     C::Entry: Clone,
 {
@@ -202,14 +210,12 @@ where
 }
 
 /// Decrypts and decodes a stored entry.
-fn open_entry<C: RaftTypeConfig<NodeId = u64>>(sealer: &Sealer, record: &StoredRecord, path: &Path) -> Result<C::Entry, LogError> {
-    use openraft::RaftLogId;
-
+fn open_entry<C: LogTypes>(sealer: &Sealer, record: &StoredRecord, path: &Path) -> Result<C::Entry, LogError> {
     let index = record.index;
     let corrupt = || LogError::Corrupt { index, path: path.to_path_buf() };
     let plain = sealer.open(Label::entry(index), &record.bytes).map_err(|_| corrupt())?;
     let entry: C::Entry = codec::decode(&plain).map_err(|source| LogError::Decode { index, path: path.to_path_buf(), source })?;
-    if entry.get_log_id().index == index { Ok(entry) } else { Err(corrupt()) }
+    if entry.log_id().index == index { Ok(entry) } else { Err(corrupt()) }
 }
 
 fn hole(expected: u64, found: Option<u64>, path: &Path) -> LogError {

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use openraft::{LogId, RaftLogId};
+use openraft::entry::RaftEntry;
 
-use crate::LogUsage;
 use crate::backend::ByteBudget;
+use crate::{LeaderId, LogId, LogUsage};
 
 /// Encoded bytes kept in memory. Unwritten entries may exceed this limit.
 const TAIL_BYTES_MAX: usize = 3 * 1024 * 1024;
@@ -19,9 +19,9 @@ const TAIL_ENTRIES_MAX: usize = 4096;
 /// tail or in the backend.
 #[derive(Debug)]
 pub(crate) struct LogView<E> {
-    purged: Option<LogId<u64>>,
+    purged: Option<LogId>,
     /// Index of the first entry and id of the last one; `None` if there are none.
-    entries: Option<(u64, LogId<u64>)>,
+    entries: Option<(u64, LogId)>,
     tail: VecDeque<TailEntry<E>>,
     tail_bytes: usize,
     usage: LogUsage,
@@ -35,18 +35,18 @@ pub(crate) struct TailEntry<E> {
     pub(crate) write: u64,
 }
 
-impl<E: RaftLogId<u64>> TailEntry<E> {
+impl<E: RaftEntry<CommittedLeaderId = LeaderId>> TailEntry<E> {
     fn index(&self) -> u64 {
-        self.entry.get_log_id().index
+        self.entry.log_id().index
     }
 }
 
-impl<E: RaftLogId<u64>> LogView<E> {
-    pub(crate) fn new(purged: Option<LogId<u64>>) -> Self {
+impl<E: RaftEntry<CommittedLeaderId = LeaderId>> LogView<E> {
+    pub(crate) fn new(purged: Option<LogId>) -> Self {
         LogView { purged, entries: None, tail: VecDeque::new(), tail_bytes: 0, usage: LogUsage::default() }
     }
 
-    pub(crate) fn purged(&self) -> Option<LogId<u64>> {
+    pub(crate) fn purged(&self) -> Option<LogId> {
         self.purged
     }
 
@@ -55,7 +55,7 @@ impl<E: RaftLogId<u64>> LogView<E> {
     }
 
     /// Id of the last entry, or of the last purged one if there are no entries.
-    pub(crate) fn last(&self) -> Option<LogId<u64>> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         self.entries.map(|(_, last)| last).or(self.purged)
     }
 
@@ -67,7 +67,7 @@ impl<E: RaftLogId<u64>> LogView<E> {
     /// Adds entries that continue the log. Evicts old entries whose append number is at most `written`.
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = TailEntry<E>>, written: u64) {
         for added in entries {
-            let log_id = *added.entry.get_log_id();
+            let log_id = added.entry.log_id();
             let first = self.entries.map_or(log_id.index, |(first, _)| first);
             self.entries = Some((first, log_id));
             self.tail_bytes += added.encoded_bytes;
@@ -82,7 +82,7 @@ impl<E: RaftLogId<u64>> LogView<E> {
     }
 
     /// Drops the entries from `from` on. `before` is the id of the entry before it, if there is one.
-    pub(crate) fn truncate(&mut self, from: u64, before: Option<LogId<u64>>) {
+    pub(crate) fn truncate(&mut self, from: u64, before: Option<LogId>) {
         let Some((first, last)) = self.entries else {
             return;
         };
@@ -98,7 +98,7 @@ impl<E: RaftLogId<u64>> LogView<E> {
     }
 
     /// Drops the entries up to and including `upto`, which may be beyond the last one.
-    pub(crate) fn purge(&mut self, upto: LogId<u64>) {
+    pub(crate) fn purge(&mut self, upto: LogId) {
         self.purged = self.purged.max(Some(upto));
         self.usage.purged(upto.index);
         self.entries = self.entries.filter(|(_, last)| last.index > upto.index).map(|(first, last)| (first.max(upto.index + 1), last));
@@ -129,7 +129,7 @@ impl<E: RaftLogId<u64>> LogView<E> {
     }
 }
 
-impl<E: RaftLogId<u64> + Clone> LogView<E> {
+impl<E: RaftEntry<CommittedLeaderId = LeaderId> + Clone> LogView<E> {
     /// Copies the entries of `range` with their encoded lengths, up to `bytes_max`. The range must be in memory.
     pub(crate) fn copy(&self, range: Range<u64>, bytes_max: usize) -> Vec<(usize, E)> {
         let skip = usize::try_from(range.start - self.tail_start()).unwrap_or(usize::MAX);
@@ -147,29 +147,18 @@ impl<E: RaftLogId<u64> + Clone> LogView<E> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
+    use openraft::{EntryPayload, Membership};
 
     use super::*;
 
-    #[derive(Debug, Clone, PartialEq)]
-    struct Entry(LogId<u64>);
+    type Entry = openraft::Entry<LeaderId, EntryPayload<String, Membership<u64, ()>>>;
 
-    impl RaftLogId<u64> for Entry {
-        fn get_log_id(&self) -> &LogId<u64> {
-            &self.0
-        }
-
-        fn set_log_id(&mut self, log_id: &LogId<u64>) {
-            self.0 = *log_id;
-        }
-    }
-
-    fn log_id(index: u64) -> LogId<u64> {
-        LogId::new(CommittedLeaderId::new(1, 1), index)
+    fn log_id(index: u64) -> LogId {
+        crate::log_id(1, 1, index)
     }
 
     fn entries(indexes: Range<u64>, encoded_bytes: usize, write: u64) -> Vec<TailEntry<Entry>> {
-        indexes.map(|index| TailEntry { entry: Entry(log_id(index)), encoded_bytes, write }).collect()
+        indexes.map(|index| TailEntry { entry: Entry::new_blank(log_id(index)), encoded_bytes, write }).collect()
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::backend::{LogBackend, MetaKey, PurgeStep, StoredRecord};
 use crate::seal::{Label, Sealer};
 use crate::{LogError, SyncTime};
 
-/// openraft waits for most writes, so the queue is usually short. A full queue makes the sender wait.
+/// Few entries are in flight, so the queue is usually short. A full queue makes the sender wait.
 pub(crate) const WRITES_QUEUED_MAX: usize = 64;
 /// Limits the entry bytes under one sync, so that the first write of a group does not wait too long.
 const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;

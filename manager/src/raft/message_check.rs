@@ -4,11 +4,9 @@
 //! would stop the log. These checks follow the authentication of the sender. They limit the damage from a member with corrupt memory or a
 //! modified binary.
 
-use super::{Member, TypeConfig};
-use openraft::{
-    LogId, RaftMetrics, SnapshotMeta, Vote,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
-};
+use super::{AppendResponse, Metrics, SnapshotMeta, TypeConfig};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest, VoteResponse};
+use swarm_raftlog::{LogId, Vote};
 
 /// A partitioned member raises its term with each election. At ten elections per second it needs thirteen years to get this far ahead.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
@@ -38,11 +36,11 @@ pub(super) struct LogPosition {
 }
 
 impl LogPosition {
-    pub(super) fn of(metrics: &RaftMetrics<u64, Member>) -> Self {
+    pub(super) fn of(metrics: &Metrics) -> Self {
         Self { term: metrics.current_term, last_index: metrics.last_log_index }
     }
 
-    pub(super) fn check_vote_request(self, rpc: &VoteRequest<u64>) -> Result<(), ImpossibleMessage> {
+    pub(super) fn check_vote_request(self, rpc: &VoteRequest<TypeConfig>) -> Result<(), ImpossibleMessage> {
         self.check_vote(&rpc.vote, false)?;
         self.check_log_id(&rpc.vote, rpc.last_log_id)
     }
@@ -62,26 +60,26 @@ impl LogPosition {
         Ok(())
     }
 
-    pub(super) fn check_snapshot(self, vote: &Vote<u64>, meta: &SnapshotMeta<u64, Member>) -> Result<(), ImpossibleMessage> {
+    pub(super) fn check_snapshot(self, vote: &Vote, meta: &SnapshotMeta) -> Result<(), ImpossibleMessage> {
         self.check_vote(vote, true)?;
         self.check_log_id(vote, meta.last_log_id)?;
         self.check_log_id(vote, *meta.last_membership.log_id())
     }
 
-    fn check_vote(self, vote: &Vote<u64>, of_leader: bool) -> Result<(), ImpossibleMessage> {
+    fn check_vote(self, vote: &Vote, of_leader: bool) -> Result<(), ImpossibleMessage> {
         if vote.is_committed() != of_leader {
             return Err(ImpossibleMessage::Vote(vote.to_string()));
         }
         // A new member knows no term yet. Half of all terms are left for the elections after it has joined.
         let limit = if self.last_index.is_none() { u64::MAX / 2 } else { self.term.saturating_add(TERMS_AHEAD_MAX) };
-        let term = vote.leader_id().term;
+        let term = vote.leader_id.term;
         if term > limit { Err(ImpossibleMessage::Term { term, known: self.term }) } else { Ok(()) }
     }
 
-    fn check_log_id(self, vote: &Vote<u64>, id: Option<LogId<u64>>) -> Result<(), ImpossibleMessage> {
+    fn check_log_id(self, vote: &Vote, id: Option<LogId>) -> Result<(), ImpossibleMessage> {
         let Some(id) = id else { return Ok(()) };
         let known = self.last_index.unwrap_or(0);
-        let term = vote.leader_id().term;
+        let term = vote.leader_id.term;
         if id.index > known.saturating_add(INDEXES_AHEAD_MAX) {
             return Err(ImpossibleMessage::Index { index: id.index, known });
         }
@@ -91,35 +89,35 @@ impl LogPosition {
 
 /// A response that may carry a higher vote than its request.
 pub(super) trait ResponseVote {
-    fn vote(&self) -> Option<&Vote<u64>>;
+    fn vote(&self) -> Option<&Vote>;
 
     /// Checks the term of a response before this member adopts it. `sent` is the vote of the request.
-    fn check_response(&self, sent: &Vote<u64>) -> Result<(), ImpossibleMessage> {
-        let known = sent.leader_id().term;
-        match self.vote().map(|vote| vote.leader_id().term) {
+    fn check_response(&self, sent: &Vote) -> Result<(), ImpossibleMessage> {
+        let known = sent.leader_id.term;
+        match self.vote().map(|vote| vote.leader_id.term) {
             Some(term) if term > known.saturating_add(TERMS_AHEAD_MAX) => Err(ImpossibleMessage::Term { term, known }),
             _ => Ok(()),
         }
     }
 }
 
-impl ResponseVote for AppendEntriesResponse<u64> {
-    fn vote(&self) -> Option<&Vote<u64>> {
+impl ResponseVote for AppendResponse {
+    fn vote(&self) -> Option<&Vote> {
         match self {
             Self::HigherVote(vote) => Some(vote),
-            Self::Success | Self::PartialSuccess(_) | Self::Conflict => None,
+            Self::Success | Self::Conflict => None,
         }
     }
 }
 
-impl ResponseVote for VoteResponse<u64> {
-    fn vote(&self) -> Option<&Vote<u64>> {
+impl ResponseVote for VoteResponse<TypeConfig> {
+    fn vote(&self) -> Option<&Vote> {
         Some(&self.vote)
     }
 }
 
-impl ResponseVote for SnapshotResponse<u64> {
-    fn vote(&self) -> Option<&Vote<u64>> {
+impl ResponseVote for SnapshotResponse<TypeConfig> {
+    fn vote(&self) -> Option<&Vote> {
         Some(&self.vote)
     }
 }
@@ -127,12 +125,13 @@ impl ResponseVote for SnapshotResponse<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::{CommittedLeaderId, Entry, EntryPayload};
+    use openraft::{Entry, EntryPayload};
+    use swarm_raftlog::log_id;
 
     const KNOWN: LogPosition = LogPosition { term: 5, last_index: Some(100) };
 
-    fn id(term: u64, index: u64) -> LogId<u64> {
-        LogId::new(CommittedLeaderId::new(term, 2), index)
+    fn id(term: u64, index: u64) -> LogId {
+        log_id(term, 2, index)
     }
 
     fn text(checked: Result<(), ImpossibleMessage>) -> String {
@@ -156,7 +155,7 @@ mod tests {
 
     #[test]
     fn entries_must_be_consecutive() {
-        let check = |prev: Option<LogId<u64>>, ids: &[LogId<u64>]| {
+        let check = |prev: Option<LogId>, ids: &[LogId]| {
             let entries = ids.iter().map(|id| Entry { log_id: *id, payload: EntryPayload::Blank }).collect();
             text(KNOWN.check_append(&AppendEntriesRequest {
                 vote: Vote::new_committed(6, 2),
@@ -175,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_response_with_an_impossible_term_is_rejected() {
-        let check = |term| text(AppendEntriesResponse::HigherVote(Vote::new(term, 2)).check_response(&Vote::new_committed(5, 1)));
+        let check = |term| text(AppendResponse::HigherVote(Vote::new(term, 2)).check_response(&Vote::new_committed(5, 1)));
         assert_eq!(check(9), "ok");
         assert_eq!(check(u64::MAX), format!("term {} cannot be reached from term 5", u64::MAX));
     }

@@ -1,20 +1,21 @@
 //! Replicates the cluster state with openraft, over the encrypted log and HTTP/2 between managers.
 //!
 //! Invariants:
-//! - All proposals go through one [`replication::proposer`], which packs queued batches into one log entry. openraft 0.9 syncs once per entry.
+//! - All proposals go through one [`replication::proposer`], which packs queued batches into one log entry.
 //! - The state lives in memory. A restart restores it from the newest snapshot and the log.
-//! - A snapshot is sent as a stream of objects, so neither side holds it twice. openraft's chunked transport is not used.
-//! - The leader sends entries while its own disk writes them ([`replication::pipeline`]), so a restarted leader never continues its term.
+//! - A snapshot is sent as a stream of objects, so neither side holds it twice.
+//! - The leader sends entries while its own disk writes them, so a restarted leader never continues its term.
+//! - The messages have the encoding of openraft 0.9, which release 0.1.0 uses.
 //! - Raft ids are never reused. A node gets a new one each time it becomes a manager.
 //! - A member is its Raft id and its certificate, so its address may change at any time.
 
 mod election;
+mod log_store;
 pub mod membership;
 mod message_check;
 pub mod node;
 pub mod replication;
 pub mod routes;
-mod runtime;
 mod snapshot;
 mod startup;
 pub mod state_machine;
@@ -24,9 +25,10 @@ mod tuning;
 pub(crate) use election::clock_check::check_clock_for_signing;
 pub use membership::MembershipError;
 pub use node::{OpenError, RaftNode};
-pub use replication::proposal::Proposal;
+pub use replication::{network::AppendResponse, proposal::Proposal};
 pub use tuning::{QUORUM_TIMEOUT, Tuning};
 
+use openraft::type_config::alias;
 pub use swarm_protocol::raft::Member;
 use swarm_state::{Conflict, State};
 use swarm_types::Version;
@@ -45,11 +47,14 @@ openraft::declare_raft_types!(
         R = Outcome,
         NodeId = u64,
         Node = Member,
-        SnapshotData = StateSnapshot,
-        AsyncRuntime = runtime::RaftRuntime,
 );
 
-pub type Raft = openraft::Raft<TypeConfig>;
+pub type Raft = openraft::Raft<TypeConfig, state_machine::StateMachine>;
+pub type Entry = alias::DefaultEntryOf<TypeConfig>;
+type Metrics = openraft::RaftMetrics<TypeConfig>;
+type Snapshot = alias::SnapshotOf<TypeConfig, StateSnapshot>;
+type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,8 @@
 //! Defines [`RaftNode`], the handle to the running Raft member.
 
 use super::{
-    Member, Raft, TypeConfig,
+    Member, Metrics, Raft, Snapshot, TypeConfig,
+    election::leadership::Roles,
     replication::single_flight::ReadIndexQuery,
     state_machine::{LoadError, save},
 };
@@ -11,17 +12,19 @@ use crate::{
     peer::Peers,
     store::Store,
 };
-use openraft::{RaftMetrics, ServerState, Snapshot, StorageError, Vote, error::Fatal, raft::SnapshotResponse};
+use openraft::{ServerState, async_runtime::WatchReceiver, errors::Fatal, raft::SnapshotResponse};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 use swarm_metrics::Exposition;
 use swarm_pki::ClockFault;
-use swarm_raftlog::{LogError, LogStatus, LogUsage, SnapshotError, SnapshotStore, SyncTime};
+use swarm_raftlog::{LogError, LogStatus, LogUsage, SnapshotError, SnapshotStore, SyncTime, Vote};
 use tokio::sync::{Notify, watch};
 
 /// Raft could not be started.
@@ -56,6 +59,10 @@ pub struct RaftNode {
     /// Connections to the other managers.
     pub peers: Arc<Peers>,
     pub(super) store: Store,
+    /// Closes when Raft stops.
+    pub(crate) roles: watch::Receiver<Roles>,
+    /// Vote requests are rejected for this long after the last contact with a leader.
+    pub(super) lease: Duration,
     pub(super) reads: Arc<ReadIndexQuery>,
     pub(super) log_status: watch::Receiver<LogStatus>,
     /// Signals that another manager reports this member as removed.
@@ -95,7 +102,7 @@ impl RaftNode {
 
     /// Adds the metrics of this member, its log and its snapshots. Blocks on the disk.
     pub(crate) fn add_metrics(&self, out: &mut Exposition) -> Result<(), SnapshotError> {
-        let raft = self.raft.metrics().borrow().clone();
+        let raft = self.raft.metrics().borrow_watched().clone();
         let last = raft.last_log_index.unwrap_or_default();
         let applied = raft.last_applied.map_or(0, |id| id.index);
         out.add_gauge("raft_term", "The current term", raft.current_term);
@@ -127,7 +134,7 @@ impl RaftNode {
     /// Waits until this member is not the leader, or Raft stops.
     pub(super) async fn until_deposed(&self) {
         let mut metrics = self.raft.metrics();
-        let _ = metrics.wait_for(|m| m.state != ServerState::Leader).await;
+        let _ = metrics.wait_until(|m| m.state != ServerState::Leader).await;
     }
 
     /// Writes a snapshot from the leader to disk, then passes it to openraft.
@@ -136,10 +143,10 @@ impl RaftNode {
     /// committed entries, so a stored snapshot that openraft rejects is harmless.
     pub async fn install_snapshot(
         &self,
-        vote: Vote<u64>,
-        snapshot: Snapshot<TypeConfig>,
-    ) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, StorageError<u64>> {
-        let applied = self.raft.metrics().borrow().last_applied;
+        vote: Vote,
+        snapshot: Snapshot,
+    ) -> io::Result<Result<SnapshotResponse<TypeConfig>, Fatal<TypeConfig>>> {
+        let applied = self.raft.metrics().borrow_watched().last_applied;
         if snapshot.meta.last_log_id > applied {
             save(&self.snapshots, &snapshot.meta, &snapshot.snapshot.0, &self.disk_space).await?;
         }
@@ -157,14 +164,14 @@ impl RaftNode {
 
     /// The last log index; `None` if the log is empty.
     pub(super) fn log_end(&self) -> Option<u64> {
-        self.raft.metrics().borrow().last_log_index
+        self.raft.metrics().borrow_watched().last_log_index
     }
 
     /// Whether this member is a voter in the newest membership that it has.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         let metrics = self.raft.metrics();
-        metrics.borrow().membership_config.membership().voter_ids().any(|id| id == self.raft_id)
+        metrics.borrow_watched().membership_config.membership().voter_ids().any(|id| id == self.raft_id)
     }
 
     /// The addresses of the other voters and learners in the newest membership that this member has.
@@ -176,14 +183,15 @@ impl RaftNode {
     /// Whether this member is the leader and has not removed itself.
     pub(super) fn is_leading_member(&self) -> bool {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics.state == ServerState::Leader && metrics.membership_config.membership().get_node(&self.raft_id).is_some()
     }
 
     /// Waits until this member has applied a membership that includes it. While it catches up, it sees older memberships without it.
     pub async fn until_member(&self) -> Result<(), OpenError> {
         let mut metrics = self.raft.metrics();
-        let known = metrics.wait_for(|m| m.membership_config.membership().get_node(&self.raft_id).is_some() && is_membership_committed(m));
+        let known =
+            metrics.wait_until(|m| m.membership_config.membership().get_node(&self.raft_id).is_some() && is_membership_committed(m));
         known.await.map(|_| ()).map_err(|_| OpenError::Raft("consensus stopped".into()))
     }
 
@@ -191,7 +199,7 @@ impl RaftNode {
     #[must_use]
     pub fn joint_voters(&self) -> Option<BTreeSet<u64>> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         (membership.get_joint_config().len() > 1).then(|| membership.voter_ids().collect())
     }
@@ -199,7 +207,7 @@ impl RaftNode {
     /// Waits until the log fails, Raft stops or a supporting loop ends, and returns the reason.
     pub async fn failed(&self) -> String {
         let mut log = self.log_status.clone();
-        let mut roles = self.raft.server_metrics();
+        let mut roles = self.roles.clone();
         tokio::select! {
             // A failed log also stops consensus and the loops, so its reason comes first.
             biased;
@@ -216,7 +224,7 @@ impl RaftNode {
 
     /// Returns the error that stopped consensus, or `otherwise` if there is none.
     fn stop_reason(&self, otherwise: &str) -> String {
-        self.raft.metrics().borrow().running_state.as_ref().err().map_or_else(|| otherwise.to_owned(), ToString::to_string)
+        self.raft.metrics().borrow_watched().running_state.as_ref().err().map_or_else(|| otherwise.to_owned(), ToString::to_string)
     }
 
     /// Stops Raft. All acknowledged writes are already on disk.
@@ -228,6 +236,6 @@ impl RaftNode {
 }
 
 /// Whether the newest membership that a member knows is committed.
-pub(super) fn is_membership_committed(metrics: &RaftMetrics<u64, Member>) -> bool {
+pub(super) fn is_membership_committed(metrics: &Metrics) -> bool {
     metrics.last_applied >= *metrics.membership_config.log_id()
 }

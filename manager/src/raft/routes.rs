@@ -2,8 +2,8 @@
 //! member that their vote names.
 
 use super::{
-    MembershipError, RaftNode, TypeConfig,
-    membership::{Membership, leaving_voter},
+    AppendResponse, Entry, MembershipError, RaftNode, TypeConfig, election,
+    membership::Membership,
     message_check::{ImpossibleMessage, LogPosition},
     node::is_membership_committed,
     replication::proposal::Proposal,
@@ -22,13 +22,15 @@ use axum::{
 };
 use http::StatusCode;
 use openraft::{
-    Entry, EntryPayload, Snapshot, Vote,
-    error::{Fatal, RaftError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
+    EntryPayload, Snapshot,
+    async_runtime::WatchReceiver,
+    errors::{Fatal, RaftError},
+    raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest, VoteResponse},
 };
 use std::{net::SocketAddr, time::SystemTime};
 use swarm_pki::{Peer, PermissionDenied, RoleInState};
 use swarm_protocol::{AnnounceResponse, ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
+use swarm_raftlog::Vote;
 use swarm_types::NodeId;
 
 #[derive(Clone)]
@@ -38,7 +40,7 @@ pub struct RaftRoutes {
     pub node_id: NodeId,
 }
 
-type RaftResponse<T, E = openraft::error::Infallible> = Result<Msgpack<Result<T, RaftError<u64, E>>>, CallError>;
+type RaftResponse<T> = Result<Msgpack<Result<T, RaftError<TypeConfig>>>, CallError>;
 
 /// Rejects a request for an earlier Raft id of this node. The new member must not vote or acknowledge entries for the old one.
 fn require_raft_id(routes: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
@@ -61,11 +63,12 @@ fn require_active_target(routes: &RaftRoutes, to: &TargetMember) -> Result<(), C
 /// Rejects a message unless its sender is the manager that its vote names.
 ///
 /// A message with an outdated vote has no effect and is always accepted. The response informs a removed leader of its successor.
-fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<(), CallError> {
+fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote) -> Result<(), CallError> {
+    let raft_id = vote.leader_id.node_id;
     let (own_vote, known, is_committed) = {
         let metrics = routes.node.raft.metrics();
-        let metrics = metrics.borrow();
-        let member = vote.leader_id().voted_for().and_then(|id| metrics.membership_config.membership().get_node(&id).cloned());
+        let metrics = metrics.borrow_watched();
+        let member = metrics.membership_config.get_node(&raft_id).cloned();
         (metrics.vote, member, is_membership_committed(&metrics))
     };
     if *vote < own_vote {
@@ -78,19 +81,18 @@ fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<
         return forbidden(PermissionDenied::Demoted { node_id: identity.node_id.clone() }.to_string());
     }
     let sender = node_of(identity)?;
-    let raft_id = vote.leader_id().voted_for();
     let is_member = match known {
         Some(member) => member.node_id == sender,
         // The sender's removal may still be overwritten, and the sender may then lead.
         None if !is_committed => true,
         // The sender may have joined recently. The state records a Raft id only after the join, so a recorded id means a removed member.
-        None => store.state().node(sender).is_none_or(|node| node.raft_id != raft_id),
+        None => store.state().node(sender).is_none_or(|node| node.raft_id != Some(raft_id)),
     };
-    if is_member { Ok(()) } else { forbidden(format!("node {sender} is not the Raft member {}", raft_id.unwrap_or_default())) }
+    if is_member { Ok(()) } else { forbidden(format!("node {sender} is not the Raft member {raft_id}")) }
 }
 
 fn log_position(routes: &RaftRoutes) -> LogPosition {
-    LogPosition::of(&routes.node.raft.metrics().borrow())
+    LogPosition::of(&routes.node.raft.metrics().borrow_watched())
 }
 
 impl From<ImpossibleMessage> for CallError {
@@ -102,7 +104,7 @@ impl From<ImpossibleMessage> for CallError {
 
 /// Checks that all entries can be applied. Any other entry would stop this manager once it commits.
 /// Returns their size in bytes.
-async fn decode_entries(entries: &[Entry<TypeConfig>]) -> Result<usize, CallError> {
+async fn decode_entries(entries: &[Entry]) -> Result<usize, CallError> {
     let proposals =
         entries.iter().filter_map(|entry| if let EntryPayload::Normal(proposal) = &entry.payload { Some(proposal) } else { None });
     let proposals: Vec<Proposal> = proposals.cloned().collect();
@@ -122,14 +124,14 @@ pub async fn append(
     Extension(peer): Extension<Peer>,
     Query(to): Query<TargetMember>,
     Msgpack(rpc): Msgpack<AppendEntriesRequest<TypeConfig>>,
-) -> RaftResponse<AppendEntriesResponse<u64>> {
+) -> RaftResponse<AppendResponse> {
     require_active_target(&routes, &to)?;
     require_member(&routes, &peer, &rpc.vote)?;
     let bytes = decode_entries(&rpc.entries).await?;
     log_position(&routes).check_append(&rpc)?;
     match routes.node.disk_space.check_entries(WriteClass::Removal, bytes as u64) {
         Err(error) if !rpc.entries.is_empty() => Err(append_as_heartbeat(&routes.node, rpc, &error).await),
-        _ => Ok(Msgpack(routes.node.raft.append_entries(rpc).await)),
+        _ => Ok(Msgpack(routes.node.raft.append_entries(rpc).await.map(AppendResponse::from))),
     }
 }
 
@@ -146,12 +148,12 @@ pub async fn vote(
     State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Query(to): Query<TargetMember>,
-    Msgpack(rpc): Msgpack<VoteRequest<u64>>,
-) -> RaftResponse<VoteResponse<u64>> {
+    Msgpack(rpc): Msgpack<VoteRequest<TypeConfig>>,
+) -> RaftResponse<VoteResponse<TypeConfig>> {
     require_active_target(&routes, &to)?;
     require_member(&routes, &peer, &rpc.vote)?;
     log_position(&routes).check_vote_request(&rpc)?;
-    Ok(Msgpack(leaving_voter::vote(&routes.node, rpc).await))
+    Ok(Msgpack(election::vote(&routes.node, rpc).await))
 }
 
 /// Receives and installs a snapshot stream. Fails like [`append`], and with 400 for a broken stream.
@@ -160,7 +162,7 @@ pub async fn snapshot(
     Extension(peer): Extension<Peer>,
     Query(to): Query<TargetMember>,
     body: Body,
-) -> Result<Msgpack<Result<SnapshotResponse<u64>, Fatal<u64>>>, CallError> {
+) -> Result<Msgpack<Result<SnapshotResponse<TypeConfig>, Fatal<TypeConfig>>>, CallError> {
     require_active_target(&routes, &to)?;
     let disk_full = |e: &dyn std::fmt::Display| CallError::new(StatusCode::INSUFFICIENT_STORAGE, e.to_string());
     routes.node.check_space_for_snapshot().map_err(|e| disk_full(&e))?;
@@ -169,7 +171,7 @@ pub async fn snapshot(
     log_position(&routes).check_snapshot(&received.header.vote, &received.header.meta)?;
     routes.node.record_snapshot_size(received.bytes, false);
     routes.node.check_space_for_snapshot().map_err(|e| disk_full(&e))?;
-    let snapshot = Snapshot { meta: received.header.meta, snapshot: Box::new(received.state) };
+    let snapshot = Snapshot { meta: received.header.meta, snapshot: received.state };
     let installed = routes.node.install_snapshot(received.header.vote, snapshot).await;
     routes.node.record_snapshot_size(received.bytes, installed.is_ok());
     if installed.is_ok() {
@@ -319,7 +321,7 @@ fn membership_status(error: MembershipError) -> CallError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::{CommittedLeaderId, LogId};
+    use swarm_raftlog::log_id;
 
     #[tokio::test]
     async fn a_follower_refuses_an_entry_that_it_cannot_decode() {
@@ -328,8 +330,7 @@ mod tests {
         const NEVER_USED: u8 = 0xc1;
         for (content, is_accepted) in [(EMPTY_ARRAY, true), (NEVER_USED, false)] {
             let proposal = rmp_serde::from_slice(&[&BINARY_OF_ONE_BYTE[..], &[content]].concat()).unwrap();
-            let entry =
-                Entry::<TypeConfig> { log_id: LogId::new(CommittedLeaderId::new(1, 1), 0), payload: EntryPayload::Normal(proposal) };
+            let entry = Entry { log_id: log_id(1, 1, 0), payload: EntryPayload::Normal(proposal) };
             assert_eq!(decode_entries(&[entry]).await.is_ok(), is_accepted);
         }
     }

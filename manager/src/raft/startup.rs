@@ -3,9 +3,9 @@
 use super::{
     OpenError, Raft, RaftNode, Tuning, TypeConfig,
     election::{self, clock_check, leadership::watch_leadership, leadership_transfer, quorum_check},
+    log_store::LogStore,
     replication::{
-        network::Network,
-        pipeline::{Pipeline, PipelinedLog},
+        network::{Network, VOTE_TIMEOUT},
         proposer::Proposer,
     },
     snapshot::compaction,
@@ -16,10 +16,11 @@ use super::{
 use crate::{blocking, disk_space::DiskSpace, loops::Loops, peer::Peers, store::Leadership};
 use futures_util::future::BoxFuture;
 use openraft::{
-    Config, SnapshotPolicy,
-    storage::{RaftLogReader, RaftLogStorage, RaftStateMachine},
+    Config, SnapshotPolicy, StepDownPolicy,
+    async_runtime::WatchReceiver,
+    storage::{RaftLogReader, RaftStateMachine},
 };
-use std::{num::NonZeroUsize, path::Path, sync::Arc};
+use std::{num::NonZeroUsize, path::Path, sync::Arc, time::Duration};
 use swarm_raftlog::{Keys, LogError, LogStatus, RaftLog, SnapshotStore};
 use tokio::sync::{Notify, watch};
 
@@ -75,7 +76,7 @@ impl RaftNode {
             snapshots.remove_unfinished()?;
             Ok((load_machine(intact, Arc::clone(&snapshots), &disk_space, &mut log).await?, snapshots))
         };
-        let (machine, snapshots) = match loading.await {
+        let (mut machine, snapshots) = match loading.await {
             Ok(loaded) => loaded,
             Err(error) => {
                 // The caller may reopen the directory at once, so the log must be closed first.
@@ -88,29 +89,22 @@ impl RaftNode {
         let publisher = machine.publisher();
         let changes_since_snapshot = Arc::clone(&machine.changes_since_snapshot);
         let config = build_config(tuning)?;
-        let pipeline = Arc::new(Pipeline::default());
-        let vote_requests = election::VoteRequests::default();
-        let is_paused = Arc::default();
-        let network = Network {
-            raft_id,
-            peers: Arc::clone(&peers),
-            pipeline: Arc::clone(&pipeline),
-            vote_requests: vote_requests.clone(),
-            is_paused: Arc::clone(&is_paused),
-        };
-        let log = PipelinedLog::new(log, Arc::clone(&snapshots), Arc::clone(&pipeline), raft_id);
-        let raft = Raft::new(raft_id, Arc::new(config), network, log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
+        let network = Network::new(Arc::clone(&peers));
+        let log = LogStore::new(log, Arc::clone(&snapshots));
+        let loaded_snapshot = machine.pin_snapshot();
+        let raft = Raft::new(raft_id, Arc::new(config), network.clone(), log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
+        drop(loaded_snapshot);
+        let (roles_tx, roles) = watch::channel(raft.server_metrics().borrow_watched().clone());
         let removal_hint = Arc::new(Notify::new());
         let loops = Loops::default();
-        let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), pipeline, Arc::clone(&peers));
+        let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), Arc::clone(&snapshots), Arc::clone(&peers));
         let is_transferring = Arc::default();
         let (leadership_tx, leadership_rx) = watch::channel(Leadership::None);
         loops.spawn(
             "leadership",
-            watch_leadership(raft.clone(), raft_id, leadership_tx, peers.latency().clone(), Arc::clone(&is_transferring)),
+            watch_leadership(raft.clone(), raft_id, leadership_tx, roles_tx, peers.latency().clone(), Arc::clone(&is_transferring)),
         );
-        let (store, reads) =
-            create_store(leadership_rx, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&removal_hint), proposer);
+        let (store, reads) = create_store(leadership_rx, &raft, raft_id, &publisher, network.clone(), Arc::clone(&removal_hint), proposer);
         let rejected_snapshot_bytes = Arc::default();
         let is_suspended = Arc::default();
         let may_campaign = Arc::new(watch::Sender::new(true));
@@ -120,6 +114,8 @@ impl RaftNode {
             raft_id,
             peers,
             store,
+            roles,
+            lease: Duration::from_millis(tuning.election_ms.end),
             reads,
             log_status,
             removal_hint,
@@ -136,8 +132,8 @@ impl RaftNode {
             rejected_snapshot_bytes,
         };
         node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone(), changes_since_snapshot));
-        node.loops.spawn("elections", election::run(node.clone(), tuning.election_ms.clone(), vote_requests));
-        node.loops.spawn("quorum check", quorum_check::run(node.clone(), is_paused));
+        node.loops.spawn("elections", election::run(node.clone(), tuning.election_ms.clone(), network.vote_requests));
+        node.loops.spawn("quorum check", quorum_check::run(node.clone(), network.is_paused));
         node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
         node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)
@@ -148,8 +144,6 @@ fn build_config(tuning: &Tuning) -> Result<Config, OpenError> {
     let config = Config {
         cluster_name: "swarm".into(),
         heartbeat_interval: tuning.heartbeat_ms,
-        election_timeout_min: tuning.election_ms.start,
-        election_timeout_max: tuning.election_ms.end,
         install_snapshot_timeout: 5_000,
         // openraft cannot change these limits while it runs, so `compaction` applies those of the cluster spec.
         snapshot_policy: if tuning.snapshot_interval == 0 {
@@ -162,8 +156,12 @@ fn build_config(tuning: &Tuning) -> Result<Config, OpenError> {
         purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
         max_payload_entries: 64,
         replication_lag_threshold: CATCH_UP_LAG_MAX,
-        // The `elections` module has its own timer.
+        // The `election` module has its own timer and its own lease, so these must never take effect.
         enable_elect: false,
+        enable_leader_restore: Some(false),
+        election_timeout_min: VOTE_TIMEOUT.as_millis() as u64,
+        election_timeout_max: 60_000,
+        removed_leader_step_down: StepDownPolicy::After(0),
         ..Config::default()
     };
     config.validate().map_err(|e| OpenError::Raft(e.to_string()))
@@ -190,7 +188,7 @@ async fn load_machine(
     if let (Some(last), _) = machine.applied_state().await.map_err(|e| failed(&e))? {
         let logged = log.try_get_log_entries(last.index..=last.index).await.map_err(|e| failed(&e))?;
         if logged.first().is_some_and(|entry| entry.log_id != last) {
-            log.truncate(last).await.map_err(|e| failed(&e))?;
+            log.truncate_from(last.index).await?;
         }
     }
     let purged = log.last_purged().map_or(0, |l| l.index);

@@ -1,29 +1,27 @@
 //! Implements openraft's state machine: applies committed entries, and builds and installs snapshots.
 
-use super::{Outcome, StateSnapshot, TypeConfig};
+use super::{Outcome, Snapshot, SnapshotMeta, StateSnapshot, StoredMembership, TypeConfig};
 use crate::{
     blocking,
     disk_space::{self, DiskSpace, SpaceLimitedWriter},
     store::Publisher,
 };
+use futures_util::{Stream, TryStreamExt};
 use openraft::{
-    EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageError, StorageIOError, StoredMembership,
-    storage::RaftStateMachine,
+    EntryPayload, OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
 };
 use std::{
+    io,
     ops::Range,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
-use swarm_raftlog::{SnapshotError, SnapshotStore};
+use swarm_raftlog::{LogId, SnapshotError, SnapshotStore};
 use swarm_state::State;
-
-use super::Member;
-
-type Meta = SnapshotMeta<u64, Member>;
 
 /// The delay after a snapshot failed on a full disk.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(2);
@@ -31,13 +29,12 @@ const SNAPSHOT_RETRY: Duration = Duration::from_secs(2);
 /// Applies committed entries to the state and publishes each.
 pub struct StateMachine {
     state: State,
-    last_applied: Option<LogId<u64>>,
-    membership: StoredMembership<u64, Member>,
+    last_applied: Option<LogId>,
+    membership: StoredMembership,
     publisher: Arc<Publisher>,
     snapshots: Arc<SnapshotStore<TypeConfig>>,
     disk_space: DiskSpace,
-    /// The newest snapshot on the disk at the start, until openraft has asked for it.
-    loaded: Option<Snapshot<TypeConfig>>,
+    pinned: Weak<Snapshot>,
     /// The changes of objects that a restart would apply again.
     pub(super) changes_since_snapshot: Arc<AtomicU64>,
 }
@@ -54,7 +51,7 @@ impl StateMachine {
     /// Starts from the newest snapshot, or empty. `log` is the index range of the log. Blocks on the disk.
     pub fn load(snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace, log: &Range<u64>) -> Result<Self, LoadError> {
         let (state, meta) = match snapshots.newest(log)? {
-            None => (State::default(), Meta::default()),
+            None => (State::default(), SnapshotMeta::default()),
             Some(stored) => (State::read_from(&mut stored.reader())?, stored.meta().clone()),
         };
         Ok(Self::new(state, meta, snapshots, disk_space))
@@ -66,12 +63,20 @@ impl StateMachine {
         Some(Self::new(state, meta, snapshots, disk_space))
     }
 
-    fn new(state: State, meta: Meta, snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace) -> Self {
+    fn new(state: State, meta: SnapshotMeta, snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace) -> Self {
         let publisher = Arc::new(Publisher::new(state.clone()));
         let last_applied = meta.last_log_id;
-        let membership = meta.last_membership.clone();
-        let loaded = Some(Snapshot { meta, snapshot: Box::new(StateSnapshot(state.clone())) });
-        Self { state, last_applied, membership, publisher, snapshots, disk_space, loaded, changes_since_snapshot: Arc::default() }
+        let membership = meta.last_membership;
+        Self {
+            state,
+            last_applied,
+            membership,
+            publisher,
+            snapshots,
+            disk_space,
+            pinned: Weak::new(),
+            changes_since_snapshot: Arc::default(),
+        }
     }
 
     #[must_use]
@@ -79,50 +84,58 @@ impl StateMachine {
         Arc::clone(&self.publisher)
     }
 
-    pub(super) fn meta(&self) -> Meta {
-        let id = self.last_applied.map_or_else(|| "0-0".to_owned(), |l| format!("{}-{}", l.leader_id.term, l.index));
-        SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone(), snapshot_id: id }
+    /// Reports the current state as the newest snapshot until the result is dropped. openraft replays the log when it starts, then asks
+    /// for the snapshot, and takes the result for the one on the disk.
+    pub(super) fn pin_snapshot(&mut self) -> Arc<Snapshot> {
+        let snapshot = Arc::new(Snapshot { meta: self.meta(), snapshot: StateSnapshot(self.state.clone()) });
+        self.pinned = Arc::downgrade(&snapshot);
+        snapshot
+    }
+
+    pub(super) fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() }
     }
 }
 
 /// Writes a snapshot of the state at the builder's creation.
 pub struct StateSnapshotBuilder {
     state: State,
-    meta: Meta,
+    meta: SnapshotMeta,
     snapshots: Arc<SnapshotStore<TypeConfig>>,
     disk_space: DiskSpace,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError<u64>> {
+    type SnapshotData = StateSnapshot;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         match try_save(&self.snapshots, &self.meta, &self.state, &self.disk_space).await {
-            Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(StateSnapshot(self.state.clone())) }),
+            Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: StateSnapshot(self.state.clone()) }),
             // An error would stop Raft. openraft ignores an empty snapshot and purges nothing. The next attempt uses the then current
             // state, which may be smaller.
             Err(error) if disk_space::is_full(&*error) => {
                 tracing::warn!(error = crate::chain(&*error), "the disk has no space for a snapshot");
                 tokio::time::sleep(SNAPSHOT_RETRY).await;
-                Ok(Snapshot { meta: Meta::default(), snapshot: Box::new(StateSnapshot(State::default())) })
+                Ok(Snapshot { meta: SnapshotMeta::default(), snapshot: StateSnapshot(State::default()) })
             }
-            Err(error) => Err(snapshot_error(&self.meta, error)),
+            Err(error) => Err(io::Error::other(error)),
         }
     }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = StateSnapshot;
     type SnapshotBuilder = StateSnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership<u64, Member>), StorageError<u64>> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.last_applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcome>, StorageError<u64>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = openraft::Entry<TypeConfig>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut outcomes = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
             let index = entry.log_id.index;
             self.last_applied = Some(entry.log_id);
             let (outcome, events) = match entry.payload {
@@ -132,10 +145,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     (Outcome::new(), Vec::new())
                 }
                 EntryPayload::Normal(proposal) => {
-                    let batches = proposal.take().map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
+                    let batches = proposal.take().map_err(io::Error::other)?;
                     let applied = self.state.apply(index, batches);
                     if let Some(cluster) = self.state.cluster() {
-                        cluster.check_release().map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
+                        cluster.check_release().map_err(io::Error::other)?;
                     }
                     (applied.results, applied.events)
                 }
@@ -143,9 +156,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.state.skip(index);
             self.changes_since_snapshot.fetch_add(events.len() as u64, Ordering::Relaxed);
             self.publisher.publish(index, self.state.clone(), events);
-            outcomes.push(outcome);
+            if let Some(responder) = responder {
+                responder.send(outcome);
+            }
         }
-        Ok(outcomes)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
@@ -158,11 +173,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<StateSnapshot>, StorageError<u64>> {
-        Ok(Box::new(StateSnapshot(State::default())))
-    }
-
-    async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<StateSnapshot>) -> Result<(), StorageError<u64>> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: StateSnapshot) -> io::Result<()> {
         // `RaftNode::install_snapshot` has normally written the file already.
         save(&self.snapshots, meta, &snapshot.0, &self.disk_space).await?;
         self.state = snapshot.0;
@@ -176,16 +187,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// openraft first calls this at startup, and purges the log up to the result. So the first call returns the snapshot on disk. Later
-    /// calls are for followers, and return the state in memory.
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError<u64>> {
-        if let Some(loaded) = self.loaded.take() {
-            return Ok(Some(loaded));
+    /// Followers get the state in memory.
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        if let Some(pinned) = self.pinned.upgrade() {
+            return Ok(Some(Snapshot::clone(&pinned)));
         }
         if self.last_applied.is_none() {
             return Ok(None);
         }
-        Ok(Some(Snapshot { meta: self.meta(), snapshot: Box::new(StateSnapshot(self.state.clone())) }))
+        Ok(Some(Snapshot { meta: self.meta(), snapshot: StateSnapshot(self.state.clone()) }))
     }
 }
 
@@ -194,14 +204,19 @@ type SaveError = Box<dyn std::error::Error + Send + Sync>;
 /// Writes a snapshot, unless it is the newest one on disk already.
 pub(super) async fn save(
     snapshots: &Arc<SnapshotStore<TypeConfig>>,
-    meta: &Meta,
+    meta: &SnapshotMeta,
     state: &State,
     disk_space: &DiskSpace,
-) -> Result<(), StorageError<u64>> {
-    try_save(snapshots, meta, state, disk_space).await.map_err(|error| snapshot_error(meta, error))
+) -> io::Result<()> {
+    try_save(snapshots, meta, state, disk_space).await.map_err(io::Error::other)
 }
 
-async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state: &State, disk_space: &DiskSpace) -> Result<(), SaveError> {
+async fn try_save(
+    snapshots: &Arc<SnapshotStore<TypeConfig>>,
+    meta: &SnapshotMeta,
+    state: &State,
+    disk_space: &DiskSpace,
+) -> Result<(), SaveError> {
     let snapshots = Arc::clone(snapshots);
     let meta = meta.clone();
     let state = state.clone();
@@ -216,8 +231,4 @@ async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state
         Ok(())
     });
     written.await?
-}
-
-fn snapshot_error(meta: &Meta, error: SaveError) -> StorageError<u64> {
-    StorageIOError::write_snapshot(Some(meta.signature()), &std::io::Error::other(error)).into()
 }

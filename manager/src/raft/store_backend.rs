@@ -1,10 +1,10 @@
 //! Implements the [`Store`] on Raft: proposals, linearizable reads, and the list of members.
 
 use super::{
-    Member, QUORUM_TIMEOUT, Raft,
-    election::leadership::leadership_of,
+    Member, Metrics, QUORUM_TIMEOUT, Raft,
+    election::{leadership::leadership_of, quorum_check::ask_quorum},
     replication::{
-        network::status_path,
+        network::{Network, status_path},
         proposer::Proposer,
         single_flight::{ReadIndexQuery, SingleFlight},
     },
@@ -14,10 +14,7 @@ use crate::{
     store::{Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, Store},
 };
 use http::StatusCode;
-use openraft::{
-    RaftMetrics, ServerState,
-    error::{CheckIsLeaderError, RaftError},
-};
+use openraft::{ServerState, async_runtime::WatchReceiver};
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{MemberStatus, ReadIndexRequest, paths};
 use swarm_rpc::RpcError;
@@ -35,11 +32,12 @@ pub(super) fn create_store(
     raft: &Raft,
     raft_id: u64,
     publisher: &Publisher,
-    peers: Arc<Peers>,
+    network: Network,
     removal_hint: Arc<Notify>,
     proposer: Proposer,
 ) -> (Store, Arc<ReadIndexQuery>) {
-    let reads = leader_reads(raft.clone(), leadership_rx.clone());
+    let peers = Arc::clone(&network.peers);
+    let reads = leader_reads(raft.clone(), network, leadership_rx.clone());
     let log = RaftBackedLog {
         proposer,
         raft: raft.clone(),
@@ -67,7 +65,7 @@ impl Log for RaftBackedLog {
         Box::pin(async move {
             // A leader without a quorum must not append, because the entry could commit after the client received an error.
             if !self.leadership.borrow().is_own() {
-                let leader = match leadership_of(&self.raft.metrics().borrow(), self.raft_id) {
+                let leader = match leadership_of(&self.raft.metrics().borrow_watched(), self.raft_id) {
                     Leadership::Other(leader) => Some(leader),
                     Leadership::Local { .. } | Leadership::None => None,
                 };
@@ -100,7 +98,7 @@ impl Log for RaftBackedLog {
     }
 
     fn peers(&self) -> Vec<Peer> {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let leads = metrics.state == ServerState::Leader;
         let voters: Vec<u64> = membership.voter_ids().collect();
@@ -135,21 +133,20 @@ impl Log for RaftBackedLog {
 
 impl RaftBackedLog {
     async fn read_index_once(&self) -> Result<u64, ReadError> {
-        let own = self.raft.metrics().borrow().current_leader == Some(self.raft_id);
+        let own = self.raft.metrics().borrow_watched().current_leader == Some(self.raft_id);
         if own {
             return self.reads.get().await;
         }
-        let leader = leadership_of(&self.raft.metrics().borrow(), self.raft_id);
+        let leader = leadership_of(&self.raft.metrics().borrow_watched(), self.raft_id);
         let Leadership::Other(leader) = leader else { return Err(ReadError::NoLeader) };
         let mut metrics = self.raft.metrics();
-        let queried_leader = metrics.borrow().current_leader;
-        let has_moved =
-            |m: &RaftMetrics<u64, Member>| m.membership_config.nodes().any(|(_, n)| n.node_id == leader.node_id && n.addr != leader.addr);
+        let queried_leader = metrics.borrow_watched().current_leader;
+        let has_moved = |m: &Metrics| m.membership_config.nodes().any(|(_, n)| n.node_id == leader.node_id && n.addr != leader.addr);
         let request = ReadIndexRequest { raft_id: Some(self.raft_id) };
         let response = tokio::select! {
             response = self.peers.call::<_, u64>(&leader.addr, paths::RAFT_READ_INDEX, &request) => response,
             // An unresponsive leader is replaced long before its connection breaks.
-            _ = metrics.wait_for(|m| m.current_leader != queried_leader || has_moved(m)) => return Err(ReadError::NoLeader),
+            _ = metrics.wait_until(|m| m.current_leader != queried_leader || has_moved(m)) => return Err(ReadError::NoLeader),
         };
         response.map_err(|error| {
             tracing::debug!(%error, "the read-index request failed");
@@ -166,21 +163,23 @@ impl RaftBackedLog {
 
 /// Each read yields a quorum-confirmed index that covers all writes acknowledged before it. It fails with [`ReadError::NoLeader`] on a
 /// follower or without a quorum.
-fn leader_reads(raft: Raft, leadership: watch::Receiver<Leadership>) -> Arc<ReadIndexQuery> {
-    SingleFlight::new(move || Box::pin(leader_read_index(raft.clone(), leadership.borrow().is_own())))
+fn leader_reads(raft: Raft, network: Network, leadership: watch::Receiver<Leadership>) -> Arc<ReadIndexQuery> {
+    SingleFlight::new(move || Box::pin(leader_read_index(raft.clone(), network.clone(), leadership.borrow().is_own())))
 }
 
-/// openraft's commit index may lag behind acknowledged writes right after a restart. So this also requires `leads`, which becomes true only
-/// after those writes are applied.
-async fn leader_read_index(raft: Raft, leads: bool) -> Result<u64, ReadError> {
+/// Implements the read index of Raft (Ongaro, *Consensus*, section 6.4). That of openraft waits for the pending heartbeat before it sends
+/// another one, which doubles the time between distant managers.
+async fn leader_read_index(raft: Raft, network: Network, leads: bool) -> Result<u64, ReadError> {
     if !leads {
         return Err(ReadError::NoLeader);
     }
-    match raft.get_read_log_id().await {
-        Ok((read, _applied)) => Ok(read.map_or(0, |l| l.index)),
-        Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_) | CheckIsLeaderError::QuorumNotEnough(_))) => {
-            Err(ReadError::NoLeader)
-        }
-        Err(RaftError::Fatal(fatal)) => Err(ReadError::Closed(fatal.to_string())),
-    }
+    let observed = raft.with_raft_state(|state| {
+        let vote = *state.vote_ref();
+        // Until an entry of its own is committed, a leader does not know how far its predecessors have committed.
+        let committed = state.local_committed().filter(|id| state.server_state == ServerState::Leader && id.leader_id == vote.leader_id)?;
+        Some((vote, committed.index, Arc::clone(state.membership_state.effective())))
+    });
+    let (vote, index, membership) = observed.await.map_err(|fatal| ReadError::Closed(fatal.to_string()))?.ok_or(ReadError::NoLeader)?;
+    let confirmed = ask_quorum(&membership, vote.leader_id.node_id, |raft_id, member| network.confirms_leader(raft_id, member, vote));
+    if confirmed.await { Ok(index) } else { Err(ReadError::NoLeader) }
 }

@@ -10,6 +10,7 @@ use crate::{
 use axum::{body::Body, response::IntoResponse};
 use futures_util::future::{BoxFuture, join_all};
 use http::{Request, Response};
+use openraft::async_runtime::WatchReceiver;
 use std::{collections::BTreeSet, io::ErrorKind, path::Path, sync::Arc, time::Duration};
 use swarm_protocol::{MemberStatus, RaftJoinRequest, paths};
 use swarm_raftlog::{Keys, LogStatus, RaftLog};
@@ -127,7 +128,7 @@ async fn a_lagging_learner_neither_votes_nor_blocks_writes() {
     let request = RaftJoinRequest { node_id: id(2), raft_id: 2, addr: "two:2377".into() };
     let others = async {
         let mut metrics = node.raft.metrics();
-        let is_learner = metrics.wait_for(|m| m.membership_config.membership().get_node(&2).is_some());
+        let is_learner = metrics.wait_until(|m| m.membership_config.membership().get_node(&2).is_some());
         is_learner.await.expect("consensus runs");
         tokio::time::timeout(Duration::from_secs(5), create_node(&node, 3)).await.expect("in time").expect("stored");
         let voters: Vec<u64> = node.store().peers().iter().filter(|peer| peer.voter).map(|peer| peer.raft_id).collect();
@@ -146,7 +147,7 @@ async fn many_changes_in_few_bytes_cause_a_snapshot() {
     let (node, _) = leader_in(dir.path(), &Tuning { snapshot_interval_changes: WRITES.into(), ..Tuning::default() }).await;
     join_all((1..=WRITES).map(|n| create_node(&node, n))).await;
     let mut metrics = node.raft.metrics();
-    let snapshot = tokio::time::timeout(Duration::from_secs(60), metrics.wait_for(|m| m.snapshot.is_some())).await;
+    let snapshot = tokio::time::timeout(Duration::from_secs(60), metrics.wait_until(|m| m.snapshot.is_some())).await;
     drop(snapshot.expect("in time").expect("consensus runs"));
     node.shutdown().await;
 }
@@ -166,7 +167,7 @@ async fn snapshots_and_purges_follow_the_cluster_spec() {
             create_node(&node, round * 5 + n).await.expect("stored");
         }
         let compacted =
-            metrics.wait_for(|m| m.snapshot.zip(m.purged).is_some_and(|(s, purged)| s.index > start && purged.index + 2 == s.index));
+            metrics.wait_until(|m| m.snapshot.zip(m.purged).is_some_and(|(s, purged)| s.index > start && purged.index + 2 == s.index));
         drop(tokio::time::timeout(Duration::from_secs(60), compacted).await.expect("in time").expect("consensus runs"));
     }
     node.shutdown().await;
@@ -185,7 +186,7 @@ async fn the_log_is_never_purged_beyond_the_snapshot_on_the_disk() {
         if run == 3 {
             node.raft.trigger().snapshot().await.expect("consensus runs");
             let mut metrics = node.raft.metrics();
-            metrics.wait_for(|m| m.snapshot.is_some_and(|s| Some(s) == m.last_applied)).await.expect("consensus runs");
+            metrics.wait_until(|m| m.snapshot.is_some_and(|s| Some(s) == m.last_applied)).await.expect("consensus runs");
         }
         // openraft purges up to what it considers the newest snapshot.
         node.raft.trigger().purge_log(u64::MAX).await.expect("consensus runs");

@@ -20,17 +20,12 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use openraft::{
-    CommittedLeaderId, Entry, EntryPayload, LogId, Membership, RaftLogReader, StorageError, Vote,
+    Entry, EntryPayload, Membership, RaftLogReader,
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    num::NonZeroUsize,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, io, num::NonZeroUsize, path::Path, sync::Arc};
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
-use swarm_raftlog::{Keys, RaftLog, SnapshotStore};
+use swarm_raftlog::{Keys, LogId, RaftLog, SnapshotStore, Vote, log_id};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{Actor, NodeId, RemoteManager, Role};
 
@@ -59,7 +54,7 @@ fn remove(marker: &Path) -> Result<()> {
 }
 
 /// The last log id in the newest snapshot.
-pub(crate) async fn newest_snapshot(log: &RaftLog<TypeConfig>, dir: &Path, keys: &Keys) -> Result<Option<LogId<u64>>, OpenError> {
+pub(crate) async fn newest_snapshot(log: &RaftLog<TypeConfig>, dir: &Path, keys: &Keys) -> Result<Option<LogId>, OpenError> {
     let snapshots = SnapshotStore::<TypeConfig>::open(dir, keys, NonZeroUsize::MIN)?;
     let range = log.index_range();
     let newest = crate::blocking::run(move || snapshots.newest(&range)).await.map_err(|error| OpenError::Raft(error.to_string()))?;
@@ -67,31 +62,26 @@ pub(crate) async fn newest_snapshot(log: &RaftLog<TypeConfig>, dir: &Path, keys:
 }
 
 /// Appends a membership of only this member, after both the log and the newest `snapshot`. Raft must not be running.
-pub(crate) async fn append_membership(
-    log: &mut RaftLog<TypeConfig>,
-    snapshot: Option<LogId<u64>>,
-    raft_id: u64,
-    own: Member,
-) -> Result<(), StorageError<u64>> {
+pub(crate) async fn append_membership(log: &mut RaftLog<TypeConfig>, snapshot: Option<LogId>, raft_id: u64, own: Member) -> io::Result<()> {
     if let Some(snapshot_end) = snapshot {
         align_with_snapshot(log, snapshot_end).await?;
     }
     let last = log.get_log_state().await?.last_log_id;
-    let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id().term);
+    let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     // The new term exceeds every term that this member has seen.
     let term = last.map_or(0, |last| last.leader_id.term).max(voted) + 1;
-    let log_id = LogId::new(CommittedLeaderId::new(term, raft_id), last.map_or(0, |last| last.index + 1));
-    let membership = Membership::new(vec![BTreeSet::from([raft_id])], BTreeMap::from([(raft_id, own)]));
+    let log_id = log_id(term, raft_id, last.map_or(0, |last| last.index + 1));
+    let membership = Membership::from(BTreeMap::from([(raft_id, own)]));
     log.save_vote(&Vote::new(term, raft_id)).await?;
-    log.blocking_append([Entry { log_id, payload: EntryPayload::Membership(membership) }]).await
+    log.blocking_append([Entry { log_id, payload: EntryPayload::Membership(membership) }]).await.map_err(io::Error::other)
 }
 
 /// Makes the log continue from a snapshot. A crash while installing a snapshot can leave a log that ends before it or conflicts with it. An
 /// entry appended to such a log would be discarded.
-async fn align_with_snapshot(log: &mut RaftLog<TypeConfig>, snapshot_end: LogId<u64>) -> Result<(), StorageError<u64>> {
+async fn align_with_snapshot(log: &mut RaftLog<TypeConfig>, snapshot_end: LogId) -> io::Result<()> {
     let logged = log.try_get_log_entries(snapshot_end.index..=snapshot_end.index).await?;
     if logged.first().is_some_and(|entry| entry.log_id != snapshot_end) {
-        log.truncate(snapshot_end).await?;
+        log.truncate_from(snapshot_end.index).await.map_err(io::Error::other)?;
     }
     let end = log.get_log_state().await?.last_log_id;
     if end.is_none_or(|last| last.index < snapshot_end.index) { log.purge(snapshot_end).await } else { Ok(()) }
@@ -177,7 +167,7 @@ mod tests {
     use futures_util::future::BoxFuture;
     use http::{Request, Response};
     use openraft::{SnapshotMeta, StoredMembership};
-    use std::{fs, io};
+    use std::fs;
     use swarm_rpc::RpcError;
     use swarm_types::{Availability, Timestamp};
 
@@ -218,9 +208,9 @@ mod tests {
         for logged in [3, 12] {
             let dir = tempfile::tempdir().expect("a directory");
             let keys = Keys::open(dir.path(), None).expect("keys");
-            let id = |term, index| LogId::new(CommittedLeaderId::new(term, 2), index);
+            let id = |term, index| log_id(term, 2, index);
             let member = |n: u8| Member { node_id: NodeId::from_random([n; 16]), addr: "127.0.0.1:1".to_owned() };
-            let group = || Membership::new(vec![BTreeSet::from([1, 2])], BTreeMap::from([(1, member(1)), (2, member(2))]));
+            let group = || Membership::from(BTreeMap::from([(1, member(1)), (2, member(2))]));
             let mut log = RaftLog::<TypeConfig>::open(dir.path(), &keys).await.expect("a log");
             let first = Entry { log_id: id(0, 0), payload: EntryPayload::Membership(group()) };
             let blank = |index| Entry { log_id: id(1, index), payload: EntryPayload::Blank };
@@ -228,7 +218,7 @@ mod tests {
 
             let snapshots = SnapshotStore::<TypeConfig>::open(dir.path(), &keys, NonZeroUsize::MIN).expect("snapshots");
             let last_membership = StoredMembership::new(Some(id(0, 0)), group());
-            let meta = SnapshotMeta { last_log_id: Some(id(4, 9)), last_membership, snapshot_id: "4-9".into() };
+            let meta = SnapshotMeta { last_log_id: Some(id(4, 9)), last_membership };
             let mut state = State::default();
             state.skip(9);
             let mut writer = snapshots.create(meta).expect("a snapshot");

@@ -43,12 +43,12 @@ impl KnownManagers {
 
 /// Keeps the file up to date until Raft stops.
 pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
-    let mut metrics = raft.raft.server_metrics();
+    let mut roles = raft.roles.clone();
     let mut written: Option<KnownManagers> = None;
     loop {
         let current = {
-            let metrics = metrics.borrow_and_update();
-            let membership = metrics.membership_config.membership();
+            let roles = roles.borrow_and_update();
+            let membership = roles.membership_config.membership();
             // A removed member keeps its last list.
             membership.get_node(&raft.raft_id).is_some().then(|| {
                 let others = membership.nodes().filter(|(_, member)| member.node_id != node_id);
@@ -68,7 +68,7 @@ pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
         }
         if failed {
             tokio::time::sleep(RETRY_DELAY).await;
-        } else if metrics.changed().await.is_err() {
+        } else if roles.changed().await.is_err() {
             return;
         }
     }

@@ -17,9 +17,9 @@ use anyhow::{Context, Result, bail};
 use axum::body::Body;
 use futures_util::future::join_all;
 use http::Request;
-use openraft::{CommittedLeaderId, LogId, Membership, Snapshot, SnapshotMeta, StoredMembership, Vote};
+use openraft::{Membership, Snapshot, SnapshotMeta, StoredMembership};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io::{BufRead, BufReader},
     os::unix::net::UnixStream,
     path::Path,
@@ -28,6 +28,7 @@ use std::{
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::paths;
+use swarm_raftlog::{Vote, log_id};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{
@@ -136,11 +137,10 @@ pub(crate) async fn install(raft: &RaftNode, state: State, member: Member) -> Re
     // No real member has the id zero.
     let term = 1;
     let former_leader = 0;
-    let last_log_id = Some(LogId::new(CommittedLeaderId::new(term, former_leader), state.applied()));
-    let group = Membership::new(vec![BTreeSet::from([raft.raft_id])], BTreeMap::from([(raft.raft_id, member)]));
-    let snapshot_id = format!("{term}-{}", state.applied());
-    let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, group), snapshot_id };
-    let snapshot = Snapshot { meta, snapshot: Box::new(StateSnapshot(state)) };
+    let last_log_id = Some(log_id(term, former_leader, state.applied()));
+    let group = Membership::from(BTreeMap::from([(raft.raft_id, member)]));
+    let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, group) };
+    let snapshot = Snapshot { meta, snapshot: StateSnapshot(state) };
     raft.install_snapshot(Vote::new_committed(term, former_leader), snapshot).await.context("could not store the restored state")??;
     raft.store().leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
     Ok(())

@@ -3,9 +3,9 @@
 use axum::body::Body;
 use http::{Method, Request, StatusCode};
 use openraft::{
-    CommittedLeaderId, Entry, EntryPayload, LogId, Vote,
-    error::{Infallible, RaftError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
+    EntryPayload, Vote,
+    errors::RaftError,
+    raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
 };
 use std::{
     collections::BTreeMap,
@@ -20,12 +20,13 @@ use swarm_manager::{
     logs::Logs,
     node_streams::NodeStreams,
     peer::Peers,
-    raft::{Member, Proposal, RaftNode, Tuning, TypeConfig, membership::Membership, routes::RaftRoutes},
+    raft::{AppendResponse, Entry, Member, Proposal, RaftNode, Tuning, TypeConfig, membership::Membership, routes::RaftRoutes},
     server::{self, Handlers},
     store::{Leadership, Store},
 };
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Permission, RootCa};
 use swarm_protocol::{AttachRequest, AttachResponse, paths};
+use swarm_raftlog::{Keys, log_id};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object};
 use swarm_types::{
@@ -65,7 +66,7 @@ async fn world() -> World {
     let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config(Arc::clone(&live), root.roots()))));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let addr = listener.local_addr().expect("an address");
-    let keys = swarm_raftlog::Keys::open(dir.path(), None).expect("keys");
+    let keys = Keys::open(dir.path(), None).expect("keys");
     let node = RaftNode::open(dir.path(), &keys, 1, Arc::clone(&peers), &Tuning::default()).await.expect("consensus");
     node.initialize(Member { node_id: id(1), addr: addr.to_string() }).await.expect("a group");
     let store = node.store();
@@ -232,15 +233,15 @@ async fn only_the_node_of_a_task_speaks_for_it() {
     }
 }
 
-type RaftResult = Result<VoteResponse<u64>, RaftError<u64, Infallible>>;
+type RaftResult = Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>>;
 
 /// A vote with the highest term would make further elections impossible.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_raft_message_of_a_node_stops_the_cluster() {
     let world = world().await;
     let request_vote = async |caller: Caller, raft_id, term, index| {
-        let last = LogId::new(CommittedLeaderId::new(term, raft_id), index);
-        let request = VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(last) };
+        let last = log_id(term, raft_id, index);
+        let request = VoteRequest::<TypeConfig>::new(Vote::new(term, raft_id), Some(last));
         // A leader with a quorum rejects vote requests. Here it is its own quorum.
         match caller.peers(&world).call::<_, RaftResult>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_VOTE), &request).await {
             Err(RpcError::Status { status, message, .. }) => (status, message),
@@ -270,12 +271,12 @@ async fn a_former_leader_learns_of_the_higher_vote() {
     let vote = Vote::new_committed(0, 8);
     let entries = vec![];
     let heartbeat = AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: None, entries, leader_commit: None };
-    type RaftResult = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
+    type RaftResult = Result<AppendResponse, RaftError<TypeConfig>>;
     let response = Caller::DemotedManager
         .peers(&world)
         .call::<_, RaftResult>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_APPEND), &heartbeat)
         .await;
-    assert!(matches!(response, Ok(Ok(AppendEntriesResponse::HigherVote(_)))), "{response:?}");
+    assert!(matches!(response, Ok(Ok(AppendResponse::HigherVote(_)))), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -298,8 +299,8 @@ async fn a_message_for_a_former_member_is_refused() {
     let peers = Caller::Manager.peers(&world);
     let addr = world.addr.to_string();
     // A recorded Raft id outside the membership counts as removed, so the caller uses a new id.
-    let last = LogId::new(CommittedLeaderId::new(8, 33), 1_000_000);
-    let request = VoteRequest { vote: Vote::new(9, 33), last_log_id: Some(last) };
+    let last = log_id(8, 33, 1_000_000);
+    let request = VoteRequest::<TypeConfig>::new(Vote::new(9, 33), Some(last));
     let to_former = peers.call::<_, RaftResult>(&addr, &format!("{}?to=77", paths::RAFT_VOTE), &request).await;
     match to_former.expect_err("the member is another one") {
         RpcError::Status { status: StatusCode::GONE, message, .. } => {
@@ -321,14 +322,14 @@ async fn a_message_for_a_former_member_is_refused() {
 }
 
 /// An entry that stores a config of so many bytes.
-fn entry_with(payload_bytes: usize) -> Entry<TypeConfig> {
+fn entry_with(payload_bytes: usize) -> Entry {
     let at = Timestamp::default();
     let spec = PayloadSpec { data: vec![0; payload_bytes].into(), ..PayloadSpec::default() };
     let config = Config { id: ConfigId::from_random([1; 16]), version: Version::default(), created_at: at, updated_at: at, spec };
     let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::create(Object::Config(Arc::new(config)))] };
     // Deserializing bypasses the size limit.
     let proposal: Proposal = rmp_serde::from_slice(&rmp_serde::to_vec_named(&[batch]).expect("serializes")).expect("is read");
-    Entry { log_id: LogId::new(CommittedLeaderId::new(0, 3), 0), payload: EntryPayload::Normal(proposal) }
+    Entry { log_id: log_id(0, 3, 0), payload: EntryPayload::Normal(proposal) }
 }
 
 /// A log entry that is too large to replicate would leave the cluster without a leader forever.
@@ -336,16 +337,16 @@ fn entry_with(payload_bytes: usize) -> Entry<TypeConfig> {
 async fn the_size_limit_admits_the_largest_entry_but_no_large_worker_message() {
     let world = world().await;
     let addr = world.addr.to_string();
-    let encode = |entry: &Entry<TypeConfig>| rmp_serde::to_vec_named(entry).expect("serializes").len();
+    let encode = |entry: &Entry| rmp_serde::to_vec_named(entry).expect("serializes").len();
     let nearly = ENTRY_BYTES_MAX - 1024;
     let entry = entry_with(nearly + ENTRY_BYTES_MAX - encode(&entry_with(nearly)));
     assert_eq!(encode(&entry), ENTRY_BYTES_MAX);
     let request: AppendEntriesRequest<TypeConfig> =
         AppendEntriesRequest { vote: Vote::new_committed(0, 3), prev_log_id: None, entries: vec![entry], leader_commit: None };
-    type RaftResult = Result<AppendEntriesResponse<u64>, RaftError<u64, Infallible>>;
+    type RaftResult = Result<AppendResponse, RaftError<TypeConfig>>;
     let response = Caller::Manager.peers(&world).call::<_, RaftResult>(&addr, &format!("{}?to=1", paths::RAFT_APPEND), &request).await;
     let response = response.expect("is read").expect("consensus runs");
-    assert!(matches!(response, AppendEntriesResponse::HigherVote(_)), "{response:?}");
+    assert!(matches!(response, AppendResponse::HigherVote(_)), "{response:?}");
     let name = "x".repeat(NODE_MESSAGE_BYTES_MAX);
     let attach = AttachRequest { container: "c".into(), name, network: "n".into(), addresses: vec![], aliases: vec![] };
     let refused = Caller::Worker.peers(&world).call::<_, AttachResponse>(&addr, paths::NETWORKS_ATTACH, &attach).await;

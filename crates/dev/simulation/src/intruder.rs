@@ -11,7 +11,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use http::Request;
-use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, Vote, raft::AppendEntriesRequest, raft::VoteRequest};
+use openraft::{Entry, EntryPayload, raft::AppendEntriesRequest, raft::VoteRequest};
 use serde::Serialize;
 use serde_json::Value;
 use std::{io, time::Duration};
@@ -21,6 +21,7 @@ use swarm_protocol::{
     CertificateRecord, ClosedSession, FromAgent, Generation, Hello, LeaderMessage, PROTOCOL_VERSION, RaftJoinRequest, StatusReport, encode,
     paths,
 };
+use swarm_raftlog::{Vote, log_id};
 use swarm_types::{NodeDescription, SessionId, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -137,17 +138,17 @@ fn huge_term_and_index() -> (u64, u64) {
     (term, index)
 }
 
-fn forged_vote() -> VoteRequest<u64> {
+fn forged_vote() -> VoteRequest<TypeConfig> {
     let (term, index) = huge_term_and_index();
     let raft_id = rand::random_range(1..=2 * NODES as u64);
-    VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(LogId::new(CommittedLeaderId::new(term, raft_id), index)) }
+    VoteRequest::<TypeConfig>::new(Vote::new(term, raft_id), Some(log_id(term, raft_id, index)))
 }
 
 /// Forges entries that would replace the whole log.
 fn entries() -> AppendEntriesRequest<TypeConfig> {
     let (term, _) = huge_term_and_index();
     let raft_id = rand::random_range(1..=2 * NODES as u64);
-    let entry = |index| Entry { log_id: LogId::new(CommittedLeaderId::new(term, raft_id), index), payload: EntryPayload::Blank };
+    let entry = |index| Entry { log_id: log_id(term, raft_id, index), payload: EntryPayload::Blank };
     AppendEntriesRequest {
         vote: Vote::new_committed(term, raft_id),
         prev_log_id: None,

@@ -5,24 +5,23 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
-use openraft::{LogId, RaftTypeConfig};
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::{LogReader, RaftLog, SharedLog, hole, kind_of, open_entry};
+use super::{LogReader, RaftLog, SharedLog, UNSYNCED_BYTES_MAX, hole, kind_of, open_entry};
 use crate::backend::{LogBackend, MetaKey};
 use crate::files::{self, LOG_DIR};
 use crate::seal::{KeyId, Label, Sealer};
 use crate::view::{LogView, TailEntry};
 use crate::writer::{LogStatus, WRITES_QUEUED_MAX, Writer};
-use crate::{Keys, LogError, SledBackend, SyncTime, codec, wipe};
+use crate::{Keys, LogError, LogId, LogTypes, SledBackend, SyncTime, codec, wipe};
 
 /// The version of the record layout in the backend.
 const LAYOUT: u8 = 1;
 /// Bytes read at once while checking the log.
 const CHECK_BYTES: usize = 1024 * 1024;
 
-impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
+impl<C: LogTypes> RaftLog<C> {
     /// Opens or creates the log in the state directory `dir`, and verifies every entry. `keys` must belong to the same directory.
     ///
     /// Requires a tokio runtime. If the future is dropped, the database closes shortly afterwards.
@@ -59,7 +58,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
 }
 
 /// Checks the log and starts its writer.
-fn start<C: RaftTypeConfig<NodeId = u64>>(backend: Box<dyn LogBackend>, sealer: Sealer) -> Result<RaftLog<C>, LogError> {
+fn start<C: LogTypes>(backend: Box<dyn LogBackend>, sealer: Sealer) -> Result<RaftLog<C>, LogError> {
     let path = backend.path().to_path_buf();
     let (log, writer) = prepare(backend, sealer, false)?;
     let started = std::thread::Builder::new().name("raftlog-writer".to_owned()).spawn(move || writer.run());
@@ -68,16 +67,12 @@ fn start<C: RaftTypeConfig<NodeId = u64>>(backend: Box<dyn LogBackend>, sealer: 
 }
 
 /// Verifies the log, and returns it with a writer that does not run yet.
-fn prepare<C: RaftTypeConfig<NodeId = u64>>(
-    backend: Box<dyn LogBackend>,
-    sealer: Sealer,
-    in_place: bool,
-) -> Result<(RaftLog<C>, Writer), LogError> {
+fn prepare<C: LogTypes>(backend: Box<dyn LogBackend>, sealer: Sealer, in_place: bool) -> Result<(RaftLog<C>, Writer), LogError> {
     let path = backend.path().to_path_buf();
     let stored = LogVerifier { backend: backend.as_ref(), sealer: &sealer, path: &path };
     stored.check_layout()?;
     let vote = stored.meta(MetaKey::Vote)?;
-    let purged: Option<LogId<u64>> = stored.meta(MetaKey::Purged)?;
+    let purged: Option<LogId> = stored.meta(MetaKey::Purged)?;
     let committed = stored.meta(MetaKey::Committed)?;
     let view = stored.check_entries::<C>(purged)?;
 
@@ -100,13 +95,15 @@ fn prepare<C: RaftTypeConfig<NodeId = u64>>(
         path: path.clone(),
     };
     let log = RaftLog {
-        reader: LogReader { shared: Arc::new(SharedLog { backend, sealer, path, view: Mutex::new(view), in_place }) },
+        reader: LogReader {
+            shared: Arc::new(SharedLog { backend, sealer, path, view: Mutex::new(view), vote: Mutex::new(vote), in_place }),
+        },
         requests,
         status,
         sync_time,
         appends: 0,
         written,
-        vote,
+        unsynced: Arc::new(Semaphore::new(UNSYNCED_BYTES_MAX)),
         committed,
     };
     Ok((log, writer))
@@ -151,7 +148,7 @@ impl LogVerifier<'_> {
     }
 
     /// Checks that all entries after the purged ones are consecutive and authentic.
-    fn check_entries<C: RaftTypeConfig<NodeId = u64>>(&self, purged: Option<LogId<u64>>) -> Result<LogView<C::Entry>, LogError> {
+    fn check_entries<C: LogTypes>(&self, purged: Option<LogId>) -> Result<LogView<C::Entry>, LogError> {
         let mut view = LogView::new(purged);
         let mut expected = purged.map_or(0, |purged| purged.index + 1);
         let mut more = true;

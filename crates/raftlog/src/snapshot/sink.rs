@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use openraft::{RaftTypeConfig, SnapshotMeta};
+use openraft::type_config::alias::SnapshotMetaOf;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::{CHUNKS_QUEUED_MAX, SnapshotError, SnapshotStore, StoredSnapshot};
+use crate::LogTypes;
 
 enum Message {
     Chunk(Bytes),
@@ -18,15 +19,15 @@ type Outcome<C> = Result<Option<StoredSnapshot<C>>, SnapshotError>;
 
 /// A snapshot that a background thread writes. Dropping the sink before [`commit`](Self::commit) removes the file.
 #[derive(Debug)]
-pub struct SnapshotSink<C: RaftTypeConfig<NodeId = u64>> {
+pub struct SnapshotSink<C: LogTypes> {
     messages: mpsc::Sender<Message>,
     /// `None` after the thread was joined.
     thread: Option<JoinHandle<Outcome<C>>>,
     dir: PathBuf,
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> SnapshotSink<C> {
-    pub(super) fn start(store: SnapshotStore<C>, meta: SnapshotMeta<u64, C::Node>) -> Self {
+impl<C: LogTypes> SnapshotSink<C> {
+    pub(super) fn start(store: SnapshotStore<C>, meta: SnapshotMetaOf<C>) -> Self {
         let (messages, received) = mpsc::channel(CHUNKS_QUEUED_MAX);
         let dir = store.dir().to_path_buf();
         let thread = tokio::task::spawn_blocking(move || write(&store, meta, received));
@@ -69,11 +70,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotSink<C> {
 }
 
 /// Runs on the background thread until the snapshot is committed or abandoned.
-fn write<C: RaftTypeConfig<NodeId = u64>>(
-    store: &SnapshotStore<C>,
-    meta: SnapshotMeta<u64, C::Node>,
-    mut messages: mpsc::Receiver<Message>,
-) -> Outcome<C> {
+fn write<C: LogTypes>(store: &SnapshotStore<C>, meta: SnapshotMetaOf<C>, mut messages: mpsc::Receiver<Message>) -> Outcome<C> {
     let mut writer = store.create(meta)?;
     while let Some(message) = messages.blocking_recv() {
         match message {

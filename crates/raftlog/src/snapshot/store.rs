@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use openraft::{RaftTypeConfig, SnapshotMeta};
+use openraft::type_config::alias::SnapshotMetaOf;
 use tokio::sync::mpsc;
 
 use super::reader::SnapshotFile;
@@ -19,7 +19,7 @@ use super::sink::SnapshotSink;
 use super::{CHUNKS_QUEUED_MAX, SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::files::{self, SNAPSHOT_DIR};
 use crate::seal::Sealer;
-use crate::{Keys, wipe};
+use crate::{Keys, LogTypes, wipe};
 
 const SUFFIX: &str = "snap";
 const TEMPORARY_SUFFIX: &str = "tmp";
@@ -57,12 +57,12 @@ struct FileIndex {
 
 /// A finished snapshot; cheap to clone. It stays readable after the store removes its file.
 #[derive(Debug, Clone)]
-pub struct StoredSnapshot<C: RaftTypeConfig<NodeId = u64>> {
-    meta: SnapshotMeta<u64, C::Node>,
+pub struct StoredSnapshot<C: LogTypes> {
+    meta: SnapshotMetaOf<C>,
     file: SnapshotFile,
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
+impl<C: LogTypes> SnapshotStore<C> {
     /// Opens or creates the store in the state directory `dir`, and removes unfinished files. The store retains `keep` snapshots. Blocks on
     /// the disk.
     pub fn open(dir: &Path, keys: &Keys, keep: NonZeroUsize) -> Result<Self, SnapshotError> {
@@ -99,14 +99,14 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
     }
 
     /// Starts a snapshot that the caller's thread writes. Several may be written at once.
-    pub fn create(&self, meta: SnapshotMeta<u64, C::Node>) -> Result<SnapshotWriter<C>, SnapshotError> {
+    pub fn create(&self, meta: SnapshotMetaOf<C>) -> Result<SnapshotWriter<C>, SnapshotError> {
         let number = self.take_number();
         let path = self.shared.dir.join(format!("{number:010}.{TEMPORARY_SUFFIX}"));
         SnapshotWriter::create(self.clone(), meta, path)
     }
 
     /// Starts a snapshot that a background thread writes. Requires a tokio runtime.
-    pub fn receive(&self, meta: SnapshotMeta<u64, C::Node>) -> SnapshotSink<C> {
+    pub fn receive(&self, meta: SnapshotMetaOf<C>) -> SnapshotSink<C> {
         SnapshotSink::start(self.clone(), meta)
     }
 
@@ -155,7 +155,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
     /// Passes the newest file to `decode` and verifies it in the same read. Blocks on the disk.
     ///
     /// Returns `None` if there is no file, or after any error. [`newest`](Self::newest) then reports the error or skips the file.
-    pub fn decode_newest<T>(&self, decode: impl FnOnce(&mut SnapshotReader) -> Option<T>) -> Option<(T, SnapshotMeta<u64, C::Node>)> {
+    pub fn decode_newest<T>(&self, decode: impl FnOnce(&mut SnapshotReader) -> Option<T>) -> Option<(T, SnapshotMetaOf<C>)> {
         let path = self.newest_first().ok()?.into_iter().next()?;
         let stored = self.open_file(&path).ok()?;
         let mut reader = stored.reader();
@@ -166,10 +166,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
     }
 
     /// Whether the newest snapshot is verified and has this metadata. Blocks on the disk.
-    pub fn is_newest(&self, meta: &SnapshotMeta<u64, C::Node>) -> Result<bool, SnapshotError>
-    where
-        C::Node: PartialEq,
-    {
+    pub fn is_newest(&self, meta: &SnapshotMetaOf<C>) -> Result<bool, SnapshotError> {
         let Some(path) = self.newest_first()?.into_iter().next() else { return Ok(false) };
         if !self.state().verified.contains(&path) {
             return Ok(false);
@@ -209,7 +206,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
     }
 
     /// Gives a finished and synced file its final name, and drops the oldest ones.
-    pub(super) fn publish(&self, temporary: &Path, meta: &SnapshotMeta<u64, C::Node>) -> Result<StoredSnapshot<C>, SnapshotError> {
+    pub(super) fn publish(&self, temporary: &Path, meta: &SnapshotMetaOf<C>) -> Result<StoredSnapshot<C>, SnapshotError> {
         // The index after the last one it covers, so that an empty snapshot sorts first.
         let next_index = meta.last_log_id.map_or(0, |last| last.index + 1);
         let number = self.take_number();
@@ -274,8 +271,8 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
     }
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> StoredSnapshot<C> {
-    pub fn meta(&self) -> &SnapshotMeta<u64, C::Node> {
+impl<C: LogTypes> StoredSnapshot<C> {
+    pub fn meta(&self) -> &SnapshotMetaOf<C> {
         &self.meta
     }
 

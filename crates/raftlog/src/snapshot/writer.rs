@@ -4,12 +4,11 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use openraft::{RaftTypeConfig, SnapshotMeta};
+use openraft::type_config::alias::SnapshotMetaOf;
 
 use super::{CHUNK_BYTES, FileId, MAGIC, SnapshotError, SnapshotStore, StoredSnapshot, chunk_label, meta_label};
-use crate::codec;
-use crate::files;
 use crate::seal::Label;
+use crate::{LogTypes, codec, files};
 
 /// Bytes written between two syncs. One large sync at the end would delay the syncs of the log on the same disk, and thus heartbeats.
 const UNSYNCED_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -18,9 +17,9 @@ const UNSYNCED_BYTES_MAX: usize = 4 * 1024 * 1024;
 ///
 /// Dropping the writer before [`commit`](Self::commit) removes the file. Abandon the snapshot after any error.
 #[derive(Debug)]
-pub struct SnapshotWriter<C: RaftTypeConfig<NodeId = u64>> {
+pub struct SnapshotWriter<C: LogTypes> {
     store: SnapshotStore<C>,
-    meta: SnapshotMeta<u64, C::Node>,
+    meta: SnapshotMetaOf<C>,
     temporary: TemporaryFile,
     file: File,
     file_id: FileId,
@@ -36,8 +35,8 @@ struct TemporaryFile {
     committed: bool,
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> SnapshotWriter<C> {
-    pub(super) fn create(store: SnapshotStore<C>, meta: SnapshotMeta<u64, C::Node>, path: PathBuf) -> Result<Self, SnapshotError> {
+impl<C: LogTypes> SnapshotWriter<C> {
+    pub(super) fn create(store: SnapshotStore<C>, meta: SnapshotMetaOf<C>, path: PathBuf) -> Result<Self, SnapshotError> {
         let file = files::create_private(&path)?;
         let mut file_id = FileId::default();
         rand::fill(&mut file_id[..]);
@@ -124,7 +123,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotWriter<C> {
     }
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> Write for SnapshotWriter<C> {
+impl<C: LogTypes> Write for SnapshotWriter<C> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Ok(self.take(bytes)?)
     }

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::common::*;
-use openraft::Vote;
 use openraft::storage::RaftLogStorage;
+use openraft::{RaftLogReader, Vote};
 use swarm_raftlog::{Keys, LogBackend, LogError, MetaKey, PurgeStep, SledBackend, StoredRecord, set_aside, wipe};
 
 /// Modifies the database directly.

@@ -1,9 +1,10 @@
 //! Tests appending, truncating, purging and reopening a log.
 
 use crate::common::*;
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
+use futures_util::FutureExt;
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt};
 use openraft::{RaftLogReader, Vote};
-use swarm_raftlog::{LogBackend, LogError, LogStatus, PurgeStep, SledBackend, StoredRecord};
+use swarm_raftlog::{Keys, LogBackend, LogError, LogStatus, PurgeStep, SledBackend, StoredRecord};
 
 #[tokio::test]
 async fn all_records_survive_reopening() {
@@ -54,7 +55,7 @@ async fn entries_of_any_size_are_kept_whole() {
         let got = log.limited_get_log_entries(start, 8).await.unwrap();
         assert_eq!(got, entries[start as usize..][..count], "from {start}");
     }
-    log.truncate(log_id(1, 5)).await.unwrap();
+    log.truncate_from(5).await.unwrap();
     append(&mut log, small_entries(2, 5..7)).await;
     let mut log = reopen(log, dir.path()).await;
     assert_eq!(texts(&read_all(&mut log).await[5..]), "2.5 2.6");
@@ -78,14 +79,14 @@ async fn a_truncated_log_accepts_new_entries() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
     append(&mut log, small_entries(1, 0..6)).await;
-    log.truncate(log_id(1, 4)).await.unwrap();
+    log.truncate_from(4).await.unwrap();
     assert_eq!(last_log_id(&mut log).await, Some(log_id(1, 3)));
     append(&mut log, small_entries(2, 4..7)).await;
     assert_eq!(texts(&read_all(&mut log).await), "1.0 1.1 1.2 1.3 2.4 2.5 2.6");
 
     let mut log = reopen(log, dir.path()).await;
     assert_eq!(texts(&read_all(&mut log).await), "1.0 1.1 1.2 1.3 2.4 2.5 2.6");
-    log.truncate(log_id(1, 0)).await.unwrap();
+    log.truncate_from(0).await.unwrap();
     assert_eq!(last_log_id(&mut log).await, None);
     append(&mut log, small_entries(3, 0..1)).await;
     let mut log = reopen(log, dir.path()).await;
@@ -132,7 +133,7 @@ async fn a_long_log_is_read_from_disk_and_memory_alike() {
         assert_eq!(entries, small_entries(1, range.start..range.end.min(10_000)));
     }
     log.purge(log_id(1, 8_999)).await.unwrap();
-    log.truncate(log_id(1, 9_500)).await.unwrap();
+    log.truncate_from(9_500).await.unwrap();
     assert_eq!(bounds(&mut log).await, "9000..=9499");
     let mut log = reopen(log, dir.path()).await;
     assert_eq!(bounds(&mut log).await, "9000..=9499");
@@ -169,7 +170,7 @@ async fn readers_are_not_disturbed_by_deletions() {
         let entries = (next..next + 100).map(|index| entry(term, index, vec![0; if index % 40 == 0 { 100_000 } else { 100 }])).collect();
         append(&mut log, entries).await;
         next += 90;
-        log.truncate(log_id(term, next)).await.unwrap();
+        log.truncate_from(next).await.unwrap();
         if next > 300 {
             let entries = log.try_get_log_entries(next - 200..next - 199).await.unwrap();
             log.purge(entries[0].log_id).await.unwrap();
@@ -205,7 +206,7 @@ async fn a_purge_of_large_entries_only_frees_disk_space() {
     assert!(used_entries() <= 32, "{}", used_entries());
 
     // The new entries come after the truncated ones in the files, and a restart begins another file.
-    log.truncate(log_id(1, 20)).await.unwrap();
+    log.truncate_from(20).await.unwrap();
     let mut log = reopen(log, dir.path()).await;
     append(&mut log, (20..24).map(|index| large(2, index)).collect()).await;
     log.purge(log_id(2, 21)).await.unwrap();
@@ -239,4 +240,18 @@ fn a_record_of_any_length_is_never_taken_for_a_location() {
     let backend = SledBackend::open(&dir.path().join("log")).unwrap();
     backend.append(&records).unwrap();
     assert_eq!(backend.read(0..64, usize::MAX).unwrap().records, records);
+}
+
+#[tokio::test]
+async fn appends_wait_when_a_mebibyte_is_not_synced() {
+    let dir = tempfile::tempdir().unwrap();
+    let keys = Keys::open(dir.path(), None).unwrap();
+    let backend = Box::new(SledBackend::open(&dir.path().join("log")).unwrap());
+    // The writer runs only while this test waits.
+    let mut log = Log::open_in_place(backend, &keys, || std::time::Duration::ZERO).unwrap();
+    let entries = |index| vec![entry(1, index, vec![0; 400_000])];
+    let accepted = [0, 1, 2].map(|index| log.append(entries(index), IOFlushed::noop()).now_or_never().is_some());
+    assert_eq!(accepted, [true, true, false]);
+    append(&mut log, entries(2)).await;
+    assert_eq!(bounds(&mut log).await, "0..=2");
 }

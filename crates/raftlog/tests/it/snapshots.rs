@@ -28,7 +28,7 @@ fn noise(len: usize) -> Vec<u8> {
 }
 
 fn written(store: &Store, index: u64, content: &[u8]) -> StoredSnapshot<Types> {
-    let mut writer = store.create(meta(index, "s")).unwrap();
+    let mut writer = store.create(meta(index)).unwrap();
     writer.write_all(content).unwrap();
     writer.commit().unwrap()
 }
@@ -55,7 +55,7 @@ fn content_of_any_length_round_trips_with_its_metadata() {
         assert_eq!(content(&stored).unwrap(), content_written, "{len} bytes");
         // A new store verifies the whole file, as after a restart.
         let found = store(dir.path()).newest(&NO_LOG).unwrap().unwrap();
-        assert_eq!(found.meta(), &meta(index as u64, "s"));
+        assert_eq!(found.meta(), &meta(index as u64));
         assert_eq!(content(&found).unwrap(), content_written, "{len} bytes");
         let bytes = std::fs::read(found.path()).unwrap();
         if len > 100 {
@@ -98,14 +98,14 @@ fn a_snapshot_being_read_stays_readable_when_it_is_dropped_for_newer_ones() {
 fn an_uncommitted_snapshot_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let first = store(dir.path());
-    let mut writer = first.create(meta(1, "s")).unwrap();
+    let mut writer = first.create(meta(1)).unwrap();
     writer.append(&noise(2 * CHUNK)).unwrap();
     assert_eq!(files(dir.path()), ["0000000000.tmp"]);
     drop(writer);
     assert!(files(dir.path()).is_empty());
 
     // After a crash the destructor did not run.
-    std::mem::forget(first.create(meta(1, "s")).unwrap());
+    std::mem::forget(first.create(meta(1)).unwrap());
     assert_eq!(files(dir.path()).len(), 1);
     assert!(store(dir.path()).newest(&NO_LOG).unwrap().is_none());
     assert!(files(dir.path()).is_empty());
@@ -190,13 +190,13 @@ fn a_damaged_snapshot_is_skipped_only_if_the_log_covers_it() {
 fn a_store_knows_whether_it_holds_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let first = store(dir.path());
-    assert!(!first.is_newest(&meta(10, "s")).unwrap());
+    assert!(!first.is_newest(&meta(10)).unwrap());
     written(&first, 10, b"content");
-    assert!(first.is_newest(&meta(10, "s")).unwrap());
-    assert!(!first.is_newest(&meta(11, "s")).unwrap());
+    assert!(first.is_newest(&meta(10)).unwrap());
+    assert!(!first.is_newest(&meta(11)).unwrap());
     assert!(first.newest_bytes().unwrap() > 7);
     // Not read since the restart, so perhaps damaged.
-    assert!(!store(dir.path()).is_newest(&meta(10, "s")).unwrap());
+    assert!(!store(dir.path()).is_newest(&meta(10)).unwrap());
 }
 
 #[test]
@@ -219,7 +219,7 @@ async fn chunks_are_received_and_streamed_in_the_background() {
     let dir = tempfile::tempdir().unwrap();
     let store = store(dir.path());
     let whole = noise(5 * CHUNK + 77);
-    let mut sink = store.receive(meta(9, "sent"));
+    let mut sink = store.receive(meta(9));
     for part in whole.chunks(300_000) {
         sink.push(Bytes::copy_from_slice(part)).await.unwrap();
     }
@@ -239,7 +239,7 @@ async fn a_background_failure_is_reported_to_the_sender() {
     let dir = tempfile::tempdir().unwrap();
     let store = store(dir.path());
     std::fs::remove_dir(dir.path().join("snapshots")).unwrap();
-    let mut sink = store.receive(meta(1, "s"));
+    let mut sink = store.receive(meta(1));
     let error = loop {
         if let Err(error) = sink.push(Bytes::from_static(b"x")).await {
             break error;

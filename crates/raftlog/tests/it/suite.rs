@@ -1,87 +1,86 @@
 //! Runs openraft's storage test suite and a single Raft member on the log.
 
 use std::collections::BTreeMap;
-use std::io::Cursor;
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::common::{Command, Log, Types, open};
-use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use futures_util::{Stream, TryStreamExt};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
-use openraft::storage::{RaftStateMachine, Snapshot};
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{
-    BasicNode, Config, Entry, EntryPayload, LogId, OptionalSend, Raft, RaftNetwork, RaftNetworkFactory, RaftSnapshotBuilder, SnapshotMeta,
-    StorageError, StoredMembership, Vote,
+    BasicNode, Config, EntryPayload, OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2, RaftSnapshotBuilder, SnapshotMeta,
+    StorageError, StoredMembership,
 };
-use swarm_raftlog::LogStatus;
+use swarm_raftlog::{LogId, LogStatus, Vote};
 use tempfile::TempDir;
+
+type Snapshot = SnapshotOf<Types, ()>;
 
 #[derive(Debug, Clone, Default)]
 struct StateMachine {
-    applied: Option<LogId<u64>>,
-    membership: StoredMembership<u64, BasicNode>,
+    applied: Option<LogId>,
+    membership: StoredMembershipOf<Types>,
     /// Shared with the builder.
-    snapshot: Arc<Mutex<Option<SnapshotMeta<u64, BasicNode>>>>,
+    snapshot: Arc<Mutex<Option<SnapshotMetaOf<Types>>>>,
 }
 
-fn snapshot(meta: SnapshotMeta<u64, BasicNode>) -> Snapshot<Types> {
-    Snapshot { meta, snapshot: Box::new(Cursor::new(Vec::new())) }
+fn snapshot(meta: SnapshotMetaOf<Types>) -> Snapshot {
+    Snapshot { meta, snapshot: () }
 }
 
 impl RaftSnapshotBuilder<Types> for StateMachine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError<u64>> {
-        let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone(), snapshot_id: "built".to_owned() };
+    type SnapshotData = ();
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         *self.snapshot.lock().unwrap() = Some(meta.clone());
         Ok(snapshot(meta))
     }
 }
 
 impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = ();
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>), StorageError<u64>> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembershipOf<Types>)> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError<u64>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut results = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
             self.applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = entry.payload {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
             }
-            results.push(());
+            if let Some(responder) = responder {
+                responder.send(());
+            }
         }
-        Ok(results)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError<u64>> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<u64, BasicNode>,
-        _snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError<u64>> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, _snapshot: ()) -> io::Result<()> {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         *self.snapshot.lock().unwrap() = Some(meta.clone());
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError<u64>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         Ok(self.snapshot.lock().unwrap().clone().map(snapshot))
     }
 }
@@ -89,16 +88,16 @@ impl RaftStateMachine<Types> for StateMachine {
 struct LogBuilder;
 
 impl StoreBuilder<Types, Log, StateMachine, TempDir> for LogBuilder {
-    async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError<u64>> {
+    async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let log = open(dir.path()).await;
         Ok((dir, log, StateMachine::default()))
     }
 }
 
-#[test]
-fn the_log_passes_the_suite_of_openraft() {
-    Suite::test_all(LogBuilder).unwrap();
+#[tokio::test]
+async fn the_log_passes_the_suite_of_openraft() {
+    Suite::test_all(LogBuilder).await.unwrap();
 }
 
 struct NoNetwork;
@@ -111,41 +110,39 @@ impl RaftNetworkFactory<Types> for NoNetwork {
     }
 }
 
-fn unreachable_error<E: std::error::Error>() -> RPCError<u64, BasicNode, E> {
+fn unreachable_error() -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&std::io::Error::other("there are no other members")))
 }
 
-impl RaftNetwork<Types> for NoNetwork {
+impl RaftNetworkV2<Types> for NoNetwork {
+    type SnapshotData = ();
+
     async fn append_entries(
         &mut self,
         _request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         Err(unreachable_error())
     }
 
-    async fn vote(
-        &mut self,
-        _request: VoteRequest<u64>,
-        _option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
+    async fn vote(&mut self, _request: VoteRequest<Types>, _option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
         Err(unreachable_error())
     }
 
     async fn full_snapshot(
         &mut self,
-        _vote: Vote<u64>,
-        _snapshot: Snapshot<Types>,
+        _vote: Vote,
+        _snapshot: Snapshot,
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let reason = std::io::Error::other("there are no other members");
         Err(StreamingError::Unreachable(Unreachable::new(&reason)))
     }
 }
 
 /// Runs a member on `dir` for some writes, stops it, and waits for its database to be closed.
-async fn run_member(dir: &Path, writes: u64) -> Option<LogId<u64>> {
+async fn run_member(dir: &Path, writes: u64) -> Option<LogId> {
     let log = open(dir).await;
     let mut status = log.status();
     let config = Arc::new(Config::default().validate().unwrap());
@@ -156,11 +153,11 @@ async fn run_member(dir: &Path, writes: u64) -> Option<LogId<u64>> {
     let deadline = Some(Duration::from_secs(10));
     let wait = raft.wait(deadline);
     wait.current_leader(1, "alone").await.unwrap();
+    let mut last = None;
     for _ in 0..writes {
         let bytes = vec![7; 300];
-        raft.client_write(Command { bytes }).await.unwrap();
+        last = Some(raft.client_write(Command { bytes }).await.unwrap().log_id);
     }
-    let last = raft.metrics().borrow().last_applied;
     raft.shutdown().await.unwrap();
     drop(raft);
     let closed = |status: &LogStatus| matches!(status, LogStatus::Closed(None));

@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, ensure};
 use openraft::EntryPayload;
-use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
+use openraft::storage::{RaftLogReader, RaftStateMachine};
 use serde::Deserialize;
 use std::{collections::BTreeMap, io::Read as _, num::NonZeroUsize, path::Path, sync::Arc};
 use swarm_pki::UnlockKey;
@@ -143,6 +143,6 @@ async fn load_state(dir: &Path, unlock_key: &UnlockKey) -> Result<State> {
     let has_compressed_entry =
         entries.iter().any(|entry| matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.is_compressed()));
     assert!(has_compressed_entry, "the log continues after the snapshot");
-    machine.apply(entries).await?;
+    machine.apply(futures_util::stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))).await?;
     Ok(machine.publisher().state())
 }

@@ -2,10 +2,15 @@
 
 use crate::{
     peer::QuorumLatency,
-    raft::{Member, Raft},
+    raft::{Metrics, Raft, StoredMembership, TypeConfig},
     store::Leadership,
 };
-use openraft::{RaftMetrics, ServerState, StoredMembership, metrics::RaftServerMetrics};
+use openraft::{
+    Instant as _, ServerState,
+    async_runtime::{WatchReceiver, watch::RecvError},
+    metrics::RaftServerMetrics,
+    type_config::alias::WatchReceiverOf,
+};
 use std::{
     sync::{
         Arc,
@@ -20,11 +25,15 @@ use tokio::sync::watch;
 const QUORUM_LOST_AFTER: Duration = Duration::from_secs(3);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Publishes the leadership until Raft stops.
+/// The vote, the leader and the membership. The published value lacks the time of the last heartbeat, so it rarely changes.
+pub(crate) type Roles = RaftServerMetrics<TypeConfig>;
+
+/// Publishes the leadership and the roles until Raft stops.
 pub(crate) async fn watch_leadership(
     raft: Raft,
     raft_id: u64,
     leadership: watch::Sender<Leadership>,
+    roles_tx: watch::Sender<Roles>,
     latency: QuorumLatency,
     is_transferring: Arc<AtomicBool>,
 ) {
@@ -51,6 +60,8 @@ pub(crate) async fn watch_leadership(
             };
             (current, is_leader)
         };
+        let current_roles = Roles { last_leader_contact: None, ..roles.borrow_watched().clone() };
+        roles_tx.send_if_modified(|old| std::mem::replace(old, current_roles) != *old);
         let is_own = current.is_own();
         leadership.send_if_modified(|old| {
             let changed = *old != current;
@@ -69,33 +80,33 @@ pub(crate) async fn watch_leadership(
     }
 }
 
-type Metrics = watch::Receiver<RaftMetrics<u64, Member>>;
-type ServerMetrics = watch::Receiver<RaftServerMetrics<u64, Member>>;
+type Receiver<T> = WatchReceiverOf<TypeConfig, T>;
 
-/// Waits for a change of leader, term or membership, without waking for every entry. On the leader it also returns periodically, because a
-/// lost quorum causes no event.
-async fn role_changed(metrics: &mut Metrics, roles: &mut ServerMetrics, is_own: bool) -> Result<(), watch::error::RecvError> {
+/// Waits for a change of leader, term or membership, or for a message from the leader. On the leader it also returns periodically,
+/// because a lost quorum causes no event.
+async fn role_changed(metrics: &mut Receiver<Metrics>, roles: &mut Receiver<Roles>, is_own: bool) -> Result<(), RecvError> {
     tokio::select! {
         changed = roles.changed() => changed?,
         () = tokio::time::sleep(QUORUM_CHECK_INTERVAL), if is_own => return Ok(()),
     }
     // openraft updates the full metrics after the server metrics.
-    let is_in_sync = |m: &RaftMetrics<u64, Member>| {
-        let roles = roles.borrow();
-        let membership = |m: &StoredMembership<u64, Member>| *m.log_id();
+    let is_in_sync = |m: &Metrics| {
+        let roles = roles.borrow_watched();
+        let membership = |m: &StoredMembership| *m.log_id();
         (m.vote, m.state, m.current_leader) == (roles.vote, roles.state, roles.current_leader)
             && membership(&m.membership_config) == membership(&roles.membership_config)
     };
-    metrics.wait_for(is_in_sync).await.map(drop)
+    metrics.wait_until(is_in_sync).await.map(drop)
 }
 
-fn has_quorum(metrics: &RaftMetrics<u64, Member>, silence_max: Duration) -> bool {
+/// Whether a quorum has confirmed a message that this leader sent within `silence_max`.
+pub(crate) fn has_quorum(metrics: &Metrics, silence_max: Duration) -> bool {
     let is_only_voter = metrics.membership_config.membership().voter_ids().take(2).count() < 2;
-    is_only_voter || metrics.millis_since_quorum_ack.is_some_and(|since| Duration::from_millis(since) < silence_max)
+    is_only_voter || metrics.last_quorum_acked.is_some_and(|sent_at| sent_at.elapsed() < silence_max)
 }
 
 /// Does not check that a local leader still has its quorum.
-pub(crate) fn leadership_of(metrics: &RaftMetrics<u64, Member>, raft_id: u64) -> Leadership {
+pub(crate) fn leadership_of(metrics: &Metrics, raft_id: u64) -> Leadership {
     match metrics.current_leader {
         Some(id) if id == raft_id => {
             // Until an entry of its own term is applied, a new leader may lack writes that its predecessor acknowledged.

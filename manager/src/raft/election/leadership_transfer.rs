@@ -1,6 +1,6 @@
 //! Transfers leadership away from a manager with a full disk or a wrong clock.
 //!
-//! openraft 0.9 has no leadership transfer, so the leader stops its heartbeats until another manager is elected. It starts no election
+//! Release 0.1.0 has no message for a transfer, so the leader stops its heartbeats until another manager is elected. It starts no election
 //! while a healthy manager has a log that is at least as long. Without such a manager it keeps leading. With a full disk it then rejects
 //! writes and still serves reads.
 

@@ -1,22 +1,27 @@
-//! Decides when this manager starts an election.
+//! Decides when this manager starts an election, and when it may vote.
 //!
-//! openraft 0.9 has one fixed range of election timeouts. If syncing a vote takes longer, each candidate restarts its election before the
+//! openraft has one fixed range of election timeouts. If syncing a vote takes longer, each candidate restarts its election before the
 //! responses arrive. So this timer replaces openraft's. It adds the sync time of the local disk and the latency of the quorum. It doubles
 //! after each election that ended with responses outstanding.
+//!
+//! The lease replaces openraft's too. A leader of openraft rejects writes when its last confirmed message is older than the lease, so half
+//! a second would stop distant managers. No read depends on the lease.
 //!
 //! Invariants:
 //! - A heartbeat that is queued behind a slow write counts, because openraft handles it before it reports the last leader contact.
 //! - Fast disks on a LAN get the timeouts of [`super::Tuning`], even after the other managers were down for long.
 //! - A candidate that has seen a longer log waits. Otherwise it would keep raising the term above that of the manager that can win.
+//! - A manager stands for election until its removal is committed. It may have the longest log (Ongaro, *Consensus*, section 4.2.2).
 
 pub(super) mod clock_check;
 pub(super) mod leadership;
 pub(super) mod leadership_transfer;
 pub(super) mod quorum_check;
 
-use super::RaftNode;
+use super::{RaftNode, TypeConfig};
 use openraft::{
-    ServerState,
+    Instant as _, ServerState,
+    errors::RaftError,
     raft::{VoteRequest, VoteResponse},
 };
 use std::{
@@ -27,7 +32,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 const DOUBLINGS_MAX: u32 = 4;
 /// The candidate syncs its vote, then the other managers sync theirs, then the winner syncs its first entry. A message follows
@@ -49,9 +54,9 @@ impl VoteRequests {
     /// Waits for the response to `request` and passes it on.
     pub(super) async fn observe<E>(
         &self,
-        request: &VoteRequest<u64>,
-        response: impl Future<Output = Result<VoteResponse<u64>, E>>,
-    ) -> Result<VoteResponse<u64>, E> {
+        request: &VoteRequest<TypeConfig>,
+        response: impl Future<Output = Result<VoteResponse<TypeConfig>, E>>,
+    ) -> Result<VoteResponse<TypeConfig>, E> {
         let _pending = self.pending.subscribe();
         let response = response.await?;
         self.saw_longer_log.fetch_or(response.last_log_id > request.last_log_id, Ordering::Relaxed);
@@ -95,42 +100,50 @@ impl ElectionTimeout {
     }
 }
 
+/// Handles the request of a candidate. openraft ignores its own lease if the request names the current leader as its sponsor.
+pub(super) async fn vote(node: &RaftNode, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+    let (own_vote, last_contact) = node.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
+    let is_lease_over = last_contact.is_none_or(|last_contact| last_contact.elapsed() >= node.lease);
+    node.raft.vote(VoteRequest { leadership_transfer_from: is_lease_over.then_some(own_vote), ..request }).await
+}
+
 /// Runs until Raft stops.
 pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteRequests) {
-    // Managers reject vote requests for this long after their last contact with a leader.
-    let lease = Duration::from_millis(election_ms.end);
+    let raft_id = node.raft_id;
     let mut timeout = ElectionTimeout::new(election_ms, requests);
-    let mut roles = node.raft.server_metrics();
+    let mut roles = node.roles.clone();
     let mut may_campaign = node.may_campaign.subscribe();
     while may_campaign.wait_for(|may_campaign| *may_campaign).await.is_ok() {
         roles.mark_unchanged();
-        let observed = node.raft.with_raft_state(|state| {
+        let observed = node.raft.with_raft_state(move |state| {
+            let memberships = [state.membership_state.effective(), state.membership_state.committed()];
+            let is_voter = memberships.iter().any(|membership| membership.voter_ids().any(|id| id == raft_id));
             let is_only_voter = state.membership_state.effective().voter_ids().take(2).count() == 1;
-            (state.server_state, is_only_voter, state.vote_ref().is_committed(), state.vote_last_modified())
+            (state.server_state, is_voter, is_only_voter, state.vote_ref().is_committed(), state.vote_last_modified())
         });
-        let Ok((role, is_only_voter, has_leader, last_contact)) = observed.await else { return };
+        let Ok((role, is_voter, is_only_voter, has_leader, last_contact)) = observed.await else { return };
         if has_leader {
             timeout.reset();
         }
-        let is_eligible = matches!(role, ServerState::Follower | ServerState::Candidate);
+        let is_eligible = is_voter && role != ServerState::Leader;
         let latency = node.peers.latency();
         let step_time = node.sync_time.average() + latency.round_trip() / 2;
         let wait = match role {
             ServerState::Follower if is_only_voter => Duration::ZERO,
-            _ if has_leader => timeout.get(step_time) + lease + latency.margin(),
+            _ if has_leader => timeout.get(step_time) + node.lease + latency.margin(),
             _ => timeout.get(step_time),
         };
-        let due = last_contact.map_or_else(Instant::now, |last_contact| last_contact + wait);
-        if is_eligible && due <= Instant::now() {
+        let remaining = last_contact.map_or(Duration::ZERO, |last_contact| wait.saturating_sub(last_contact.elapsed()));
+        if is_eligible && remaining.is_zero() {
             timeout.begin_election();
-            if node.raft.trigger().elect().await.is_err() {
+            if node.raft.trigger().elect(false).await.is_err() {
                 return;
             }
             continue;
         }
         // Both are cancel-safe. The next iteration notices that Raft has stopped.
         tokio::select! {
-            () = tokio::time::sleep_until(due), if is_eligible => {}
+            () = tokio::time::sleep(remaining), if is_eligible => {}
             _ = roles.changed() => {}
         }
     }
@@ -139,8 +152,16 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::{CommittedLeaderId, LogId, Vote};
-    use std::ops::Range;
+    use crate::{
+        peer::Peers,
+        raft::{Entry, Member, Tuning, tests::StalledPeer},
+    };
+    use openraft::{
+        EntryPayload,
+        storage::{RaftLogStorage, RaftLogStorageExt},
+    };
+    use std::collections::BTreeMap;
+    use swarm_raftlog::{Keys, RaftLog, Vote, log_id};
 
     #[track_caller]
     fn assert_within(timeout: &ElectionTimeout, sync_ms: u64, expected_ms: Range<u128>) {
@@ -169,9 +190,46 @@ mod tests {
         let requests = VoteRequests::default();
         let timeout = ElectionTimeout::new(300..500, requests.clone());
         let vote = Vote::new(2, 1);
-        let log_end = |index| Some(LogId::new(CommittedLeaderId::new(1, 1), index));
+        let log_end = |index| Some(log_id(1, 1, index));
         let refusal = async { Ok::<_, ()>(VoteResponse::new(vote, log_end(8), false)) };
         requests.observe(&VoteRequest::new(vote, log_end(7)), refusal).await.expect("is passed on");
         assert_within(&timeout, 0, 1200..2000);
+    }
+
+    /// Starts member 1 with a vote for `leader`, and with one membership entry for each list of voters.
+    async fn start_member(leader: u64, memberships: &[&[u64]]) -> (tempfile::TempDir, RaftNode) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let keys = Keys::open(dir.path(), None).expect("keys");
+        let mut log = RaftLog::<TypeConfig>::open(dir.path(), &keys).await.expect("opens");
+        log.save_vote(&Vote::new_committed(1, leader)).await.expect("is stored");
+        for (voters, index) in memberships.iter().zip(0..) {
+            let members = BTreeMap::from_iter(voters.iter().map(|id| (*id, Member::default())));
+            let entry = Entry { log_id: log_id(1, leader, index), payload: EntryPayload::Membership(members.into()) };
+            log.blocking_append([entry]).await.expect("is stored");
+        }
+        let peers = Arc::new(Peers::with_transport(Arc::new(StalledPeer)));
+        let node = RaftNode::open_on(log, dir.path(), &keys, 1, peers, &Tuning::default()).await.expect("opens");
+        (dir, node)
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_crashed_while_it_removed_itself_stands_for_election() {
+        let (_dir, node) = start_member(1, &[&[1, 2], &[2]]).await;
+        let mut roles = node.roles.clone();
+        let campaign = roles.wait_for(|roles| roles.vote.leader_id.term > 1);
+        drop(tokio::time::timeout(Duration::from_secs(60), campaign).await.expect("in time").expect("consensus runs"));
+        node.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn only_the_lease_of_the_voter_decides_when_it_votes() {
+        let (_dir, node) = start_member(2, &[&[1, 2, 3]]).await;
+        node.may_campaign.send_replace(false);
+        for (lease, leadership_transfer_from) in [(Duration::MAX, Some(Vote::new_committed(1, 2))), (Duration::ZERO, None)] {
+            let request = VoteRequest { vote: Vote::new(2, 3), last_log_id: Some(log_id(1, 2, 0)), leadership_transfer_from };
+            let response = vote(&RaftNode { lease, ..node.clone() }, request).await.expect("consensus runs");
+            assert_eq!(response.vote_granted, lease.is_zero());
+        }
+        node.shutdown().await;
     }
 }

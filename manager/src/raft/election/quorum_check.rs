@@ -1,16 +1,16 @@
 //! Pauses the replication of a leader that reaches no quorum.
 //!
-//! In openraft 0.9 such a leader keeps sending heartbeats. A follower that receives them neither votes nor starts an election, although the
+//! Such a leader would keep sending heartbeats. A follower that receives them neither votes nor starts an election, although the
 //! other managers may need it for a majority. The leader keeps its term, and resumes when a quorum responds.
 //!
 //! The check uses status requests, which do not wait for a disk. Slow followers therefore cause no election.
 
 use crate::{
-    raft::{Member, RaftNode, replication::network::status_path},
+    raft::{Member, RaftNode, StoredMembership, replication::network::status_path},
     store::Leadership,
 };
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use openraft::ServerState;
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use openraft::{ServerState, async_runtime::WatchReceiver};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -31,7 +31,7 @@ pub(crate) async fn run(node: RaftNode, is_paused: Arc<AtomicBool>) {
     let mut leadership = node.store().leadership();
     while leadership.wait_for(|leadership| *leadership == Leadership::None).await.is_ok() && leadership.has_changed().is_ok() {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        if node.raft.metrics().borrow().state != ServerState::Leader {
+        if node.raft.metrics().borrow_watched().state != ServerState::Leader {
             continue;
         }
         // All are cancel-safe.
@@ -54,23 +54,35 @@ async fn pause_until_quorum(node: &RaftNode, is_paused: &AtomicBool) {
     }
 }
 
-/// During joint consensus the old and the new voters each need a majority.
 async fn reaches_quorum(node: &RaftNode) -> bool {
-    let stored = Arc::clone(&node.raft.metrics().borrow().membership_config);
-    let mut probes = FuturesUnordered::new();
-    for (raft_id, member) in stored.nodes().filter(|(raft_id, _)| **raft_id != node.raft_id) {
-        probes.push(probe_member(node, *raft_id, member));
-    }
-    let mut reached = BTreeSet::from([node.raft_id]);
-    while stored.membership().get_joint_config().iter().any(|voters| 2 * voters.intersection(&reached).count() <= voters.len()) {
-        let Some(raft_id) = probes.next().await else { return false };
-        reached.extend(raft_id);
-    }
-    true
+    let membership = Arc::clone(&node.raft.metrics().borrow_watched().membership_config);
+    ask_quorum(&membership, node.raft_id, |raft_id, member| probe_member(node, raft_id, member)).await
 }
 
-/// Returns the id if the member responds.
-async fn probe_member(node: &RaftNode, raft_id: u64, member: &Member) -> Option<u64> {
+/// Returns whether the member responds.
+async fn probe_member(node: &RaftNode, raft_id: u64, member: &Member) -> bool {
     let addr = node.peers.current_addr(raft_id, &member.addr);
-    node.peers.call::<_, MemberStatus>(&addr, &status_path(raft_id), &()).await.is_ok().then_some(raft_id)
+    node.peers.call::<_, MemberStatus>(&addr, &status_path(raft_id), &()).await.is_ok()
+}
+
+/// Asks the other voters, and returns whether a quorum agrees with this member. During joint consensus the old and the new voters each
+/// need a majority.
+pub(crate) async fn ask_quorum<'a, F: Future<Output = bool>>(
+    membership: &'a StoredMembership,
+    own: u64,
+    ask: impl Fn(u64, &'a Member) -> F,
+) -> bool {
+    let configs = membership.get_joint_config();
+    let mut responses = FuturesUnordered::new();
+    for (&raft_id, member) in membership.nodes() {
+        if raft_id != own && configs.iter().any(|voters| voters.contains(&raft_id)) {
+            responses.push(ask(raft_id, member).map(move |agrees| agrees.then_some(raft_id)));
+        }
+    }
+    let mut agreed = BTreeSet::from([own]);
+    while configs.iter().any(|voters| 2 * voters.intersection(&agreed).count() <= voters.len()) {
+        let Some(raft_id) = responses.next().await else { return false };
+        agreed.extend(raft_id);
+    }
+    true
 }

@@ -5,17 +5,17 @@
 //! finishes membership changes that were left in joint consensus.
 
 pub(crate) mod announce;
-pub(super) mod leaving_voter;
 mod planned_restart;
 mod removed_member;
 mod roles;
 
-use super::{Member, RaftNode, replication::network::status_path, tuning::CATCH_UP_LAG_MAX};
+use super::{Member, RaftNode, TypeConfig, replication::network::status_path, tuning::CATCH_UP_LAG_MAX};
 use crate::store::{Committed, Leadership, Peer, ProposeError, Store};
 use crate::version_gate::{ManagerTooOld, check_joining_manager};
 use openraft::{
     ChangeMembers, ServerState,
-    error::{ClientWriteError, RaftError},
+    async_runtime::WatchReceiver,
+    errors::{ClientWriteError, RaftError},
 };
 use roles::Step;
 use std::{
@@ -190,7 +190,7 @@ impl Membership {
     /// Waits until the learner lags by at most [`CATCH_UP_LAG_MAX`] entries.
     async fn until_caught_up(&self, raft_id: u64) -> Result<(), MembershipError> {
         let mut metrics = self.node.raft.metrics();
-        let known = metrics.wait_for(|m| {
+        let known = metrics.wait_until(|m| {
             let matched = m.replication.as_ref().and_then(|all| all.get(&raft_id)).copied().flatten().map_or(0, |log| log.index);
             m.state != ServerState::Leader || (matched > 0 && matched + CATCH_UP_LAG_MAX >= m.last_log_index.unwrap_or(0))
         });
@@ -415,9 +415,9 @@ fn check_remaining_quorum(peers: &[Peer], leaving: &BTreeSet<u64>) -> Result<(),
     }
 }
 
-fn raft_error(error: RaftError<u64, ClientWriteError<u64, Member>>) -> MembershipError {
+fn raft_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> MembershipError {
     match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to)) => {
             MembershipError::NotLeader(to.leader_node.map(|m| RemoteManager { node_id: m.node_id, addr: m.addr }))
         }
         other => MembershipError::Raft(other.to_string()),

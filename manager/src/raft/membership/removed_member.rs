@@ -4,11 +4,13 @@
 //! queries the other managers.
 
 use crate::{
-    raft::{Member, OpenError, QUORUM_TIMEOUT, RaftNode, node::is_membership_committed},
+    raft::{
+        Metrics, OpenError, QUORUM_TIMEOUT, RaftNode, StoredMembership, election::leadership::has_quorum, node::is_membership_committed,
+    },
     store::{Leadership, ReadError},
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use openraft::{RaftMetrics, ServerState, StoredMembership};
+use openraft::{ServerState, async_runtime::WatchReceiver};
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 use swarm_protocol::paths;
 use swarm_rpc::RpcError;
@@ -131,9 +133,8 @@ impl RaftNode {
     /// result.
     fn leads_group_with(&self, raft_id: u64, silence_max: Duration) -> bool {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let silence = metrics.millis_since_quorum_ack.map(Duration::from_millis);
-        let has_majority = metrics.state == ServerState::Leader && silence.is_some_and(|silence| silence <= silence_max);
+        let metrics = metrics.borrow_watched();
+        let has_majority = metrics.state == ServerState::Leader && has_quorum(&metrics, silence_max);
         has_majority && is_membership_committed(&metrics) && is_member(&metrics, raft_id)
     }
 
@@ -148,7 +149,7 @@ impl RaftNode {
         let known = async {
             let index = self.reads.get().await?;
             let mut metrics = self.raft.metrics();
-            let settled = metrics.wait_for(|m| m.last_applied.is_some_and(|l| l.index >= index) && is_membership_committed(m)).await;
+            let settled = metrics.wait_until(|m| m.last_applied.is_some_and(|l| l.index >= index) && is_membership_committed(m)).await;
             let metrics = settled.map_err(|_| ReadError::Closed("consensus stopped".into()))?;
             Ok(is_member(&metrics, raft_id))
         };
@@ -158,19 +159,19 @@ impl RaftNode {
     /// Waits until this member has applied its own removal, as a leader that removes itself does. It must not exit before the commit,
     /// because the other managers would still need its vote. Fails if Raft stops.
     pub async fn until_removal_applied(&self) -> Result<(), OpenError> {
-        let stopped = |_| OpenError::Raft("consensus stopped".into());
-        let is_out = |membership: &StoredMembership<u64, Member>| {
+        let stopped = || OpenError::Raft("consensus stopped".into());
+        let is_out = |membership: &StoredMembership| {
             let membership = membership.membership();
             membership.nodes().next().is_some() && membership.get_node(&self.raft_id).is_none()
         };
-        // The server metrics change rarely, while the full metrics change with every entry.
-        self.raft.server_metrics().wait_for(|m| is_out(&m.membership_config)).await.map_err(stopped)?;
-        self.raft.metrics().wait_for(|m| is_out(&m.membership_config) && is_membership_committed(m)).await.map_err(stopped)?;
+        // The roles change rarely, while the metrics change with every entry.
+        self.roles.clone().wait_for(|m| is_out(&m.membership_config)).await.map_err(|_| stopped())?;
+        self.raft.metrics().wait_until(|m| is_out(&m.membership_config) && is_membership_committed(m)).await.map_err(|_| stopped())?;
         Ok(())
     }
 }
 
-fn is_member(metrics: &RaftMetrics<u64, Member>, raft_id: u64) -> bool {
+fn is_member(metrics: &Metrics, raft_id: u64) -> bool {
     metrics.membership_config.membership().get_node(&raft_id).is_some()
 }
 
@@ -180,7 +181,7 @@ mod tests {
     use crate::{
         call::{CallError, Msgpack},
         peer::{Peers, Transport},
-        raft::Tuning,
+        raft::{Member, Tuning},
     };
     use axum::{body::Body, response::IntoResponse};
     use futures_util::future::BoxFuture;

@@ -1,7 +1,7 @@
 //! Carries batches into the log and to the followers, and confirms reads.
 
 pub mod network;
-pub mod pipeline;
+mod pipeline;
 pub mod proposal;
 pub mod proposer;
 pub(super) mod single_flight;

@@ -1,90 +1,117 @@
 //! Sends Raft messages to other managers.
 //!
-//! openraft 0.9 sends a follower one request at a time. While that request is pending, the client sends heartbeats beside it, so neither
-//! distance nor a large entry causes an election. It never repeats pending entries, because the copies would congest a slow link.
+//! openraft sends a follower one heartbeat at a time. The client repeats it while it is pending, so that distance causes no election. It
+//! never repeats pending entries, because the copies would congest a slow link.
 
-use super::pipeline::{AppendResult, Pipeline};
+use super::pipeline;
 use crate::{
     peer::Peers,
     raft::{
-        Member, TypeConfig,
+        Member, Snapshot, StateSnapshot, TypeConfig,
         election::VoteRequests,
         message_check::ResponseVote,
-        runtime::RPC_TIMEOUT_MAX,
         snapshot::stream::{SnapshotHeader, send_snapshot},
     },
 };
-use bytes::Bytes;
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use openraft::{
-    OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, Vote,
-    error::{Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Timeout, Unreachable},
-    network::{Backoff, RPCOption, RPCTypes},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
+use futures_util::{
+    FutureExt, Stream, StreamExt,
+    future::BoxFuture,
+    stream::{BoxStream, FuturesUnordered},
 };
-use serde::{Serialize, de::DeserializeOwned};
+use openraft::{
+    OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    errors::{NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable},
+    network::{Backoff, RPCOption},
+    raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
-    future::Future,
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 use swarm_protocol::paths;
+use swarm_raftlog::Vote;
 use swarm_rpc::RpcError;
-use tokio::time::{Instant, MissedTickBehavior};
 
 /// The retry interval for an unreachable peer. A restarted manager is reached within two heartbeats.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A follower confirms a heartbeat or a read only after its current sync, which can be slow.
+/// A follower may confirm a heartbeat or a read only after its current sync, which can be slow.
 const EMPTY_APPEND_TIMEOUT: Duration = Duration::from_secs(3);
+/// A manager syncs its vote before it responds.
+pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Allows for megabytes on a lossy link. A dead connection fails much earlier.
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(120);
 
+pub(super) type AppendRequest = AppendEntriesRequest<TypeConfig>;
+pub(super) type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
+/// A follower's response to entries or to a heartbeat.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum AppendResponse {
+    /// All entries are on its disk.
+    Success,
+    /// Its log lacks the entry before the first one.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
 /// Creates a [`PeerClient`] per member.
 #[derive(Clone)]
-pub struct Network {
-    pub raft_id: u64,
-    pub peers: Arc<Peers>,
-    pub pipeline: Arc<Pipeline>,
+pub(crate) struct Network {
+    pub(crate) peers: Arc<Peers>,
     pub(crate) vote_requests: VoteRequests,
     /// Set while this leader reaches no quorum. It then sends no appends.
     pub(crate) is_paused: Arc<AtomicBool>,
 }
 
+impl Network {
+    pub(crate) fn new(peers: Arc<Peers>) -> Self {
+        Self { peers, vote_requests: VoteRequests::default(), is_paused: Arc::default() }
+    }
+
+    fn client(&self, target: u64, member: &Member) -> PeerClient {
+        PeerClient { network: self.clone(), target, addr: member.addr.clone(), sends_heartbeats: false }
+    }
+
+    /// Whether the member still follows the leader with this vote.
+    pub(crate) async fn confirms_leader(&self, target: u64, member: &Member, vote: Vote) -> bool {
+        let request = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        matches!(self.client(target, member).start_append(request).await, Ok(Ok(_)))
+    }
+}
+
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &Member) -> PeerClient {
-        let peers = Arc::clone(&self.peers);
-        let client = PeerClient {
-            raft_id: self.raft_id,
-            target,
-            addr: node.addr.clone(),
-            peers,
-            pipeline: Arc::downgrade(&self.pipeline),
-            vote_requests: self.vote_requests.clone(),
-            is_paused: Arc::clone(&self.is_paused),
-            replicates: false,
-        };
-        self.pipeline.add_follower(target, client.clone());
-        client
+    async fn new_client(&mut self, target: u64, member: &Member) -> PeerClient {
+        self.client(target, member)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, member: &Member) -> PeerClient {
+        PeerClient { sends_heartbeats: true, ..self.client(target, member) }
     }
 }
 
 /// Sends Raft messages to one member.
 #[derive(Clone)]
-pub struct PeerClient {
-    raft_id: u64,
+pub(crate) struct PeerClient {
+    network: Network,
     target: u64,
     addr: String,
-    peers: Arc<Peers>,
-    pipeline: Weak<Pipeline>,
-    vote_requests: VoteRequests,
-    is_paused: Arc<AtomicBool>,
-    /// Whether this client has sent entries. openraft also creates clients that only confirm a read.
-    replicates: bool,
+    sends_heartbeats: bool,
 }
 
 fn path_to(path: &str, target: u64) -> String {
@@ -96,87 +123,58 @@ pub(crate) fn status_path(raft_id: u64) -> String {
     path_to(paths::RAFT_STATUS, raft_id)
 }
 
-type RaftRpcError<E> = RPCError<u64, Member, E>;
-
 impl PeerClient {
-    async fn call<Q, A, E>(&self, kind: RPCTypes, path: &str, message: &Q, timeout: Duration) -> Result<A, RaftRpcError<RaftError<u64, E>>>
-    where
-        Q: Serialize,
-        A: DeserializeOwned,
-        E: std::error::Error + DeserializeOwned,
-    {
-        let encoded = Self::encode(message).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        self.call_encoded(kind, path, encoded, timeout).await
+    pub(super) fn is_quorum_distant(&self) -> bool {
+        self.network.peers.latency().is_distant()
     }
 
-    pub(super) fn encode(message: &impl Serialize) -> Result<Bytes, rmp_serde::encode::Error> {
-        rmp_serde::to_vec_named(message).map(Bytes::from)
-    }
-
-    pub(super) fn may_overlap_appends(&self) -> bool {
-        self.peers.latency().is_distant() && !self.is_paused.load(Ordering::Relaxed)
-    }
-
-    /// Sends an encoded `AppendEntries` request.
-    pub(super) async fn append_encoded(&self, message: Bytes) -> AppendResult {
-        self.call_encoded(RPCTypes::AppendEntries, paths::RAFT_APPEND, message, ENTRIES_TIMEOUT).await
-    }
-
-    async fn call_encoded<A, E>(
-        &self,
-        kind: RPCTypes,
-        path: &str,
-        message: Bytes,
-        timeout: Duration,
-    ) -> Result<A, RaftRpcError<RaftError<u64, E>>>
-    where
-        A: DeserializeOwned,
-        E: std::error::Error + DeserializeOwned,
-    {
-        let addr = self.peers.current_addr(self.target, &self.addr);
+    async fn call<Q: Serialize, A: DeserializeOwned>(&self, path: &str, message: &Q, timeout: Duration) -> Result<A, RPCError<TypeConfig>> {
+        let addr = self.network.peers.current_addr(self.target, &self.addr);
         let path = path_to(path, self.target);
-        let call = self.peers.call_encoded::<Result<A, RaftError<u64, E>>>(&addr, &path, message);
-        match tokio::time::timeout(timeout, call).await {
-            Ok(Ok(Ok(response))) => Ok(response),
-            Ok(Ok(Err(refused))) => Err(RPCError::RemoteError(RemoteError::new(self.target, refused))),
-            Ok(Err(error)) => Err(rpc_error(&error)),
-            Err(_) => Err(Timeout { action: kind, id: self.raft_id, target: self.target, timeout }.into()),
+        let call = self.network.peers.call::<_, Result<A, RaftError<TypeConfig>>>(&addr, &path, message);
+        match tokio::time::timeout(timeout, call).await.map_err(|elapsed| NetworkError::new(&elapsed))? {
+            Ok(response) => Ok(response.map_err(|stopped| Unreachable::new(&stopped))?),
+            Err(error) if must_back_off(&error) => Err(Unreachable::new(&error).into()),
+            Err(error) => Err(NetworkError::new(&error).into()),
         }
     }
 
-    /// Sends `heartbeat` after each interval, until the follower accepts one or names a higher vote.
-    async fn send_heartbeats(&self, heartbeat: &AppendEntriesRequest<TypeConfig>, interval: Duration) -> AppendEntriesResponse<u64> {
-        let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut responses = FuturesUnordered::new();
+    /// The request outlives the returned future, because HTTP/2 closes a connection with many cancelled requests.
+    pub(super) fn start_append(&self, request: AppendRequest) -> impl Future<Output = AppendOutcome> + use<> {
+        tokio::spawn(self.clone().append(request)).map(|joined| joined.map_err(|error| NetworkError::new(&error))?)
+    }
+
+    async fn append(self, request: AppendRequest) -> AppendOutcome {
+        if self.network.is_paused.load(Ordering::Relaxed) {
+            return Err(Unreachable::from_string("this leader reaches no quorum").into());
+        }
+        let timeout =
+            if request.entries.is_empty() { EMPTY_APPEND_TIMEOUT + self.network.peers.latency().margin() } else { ENTRIES_TIMEOUT };
+        let response = self.call(paths::RAFT_APPEND, &request, timeout).await?;
+        Ok(match require_possible(&request.vote, response)? {
+            AppendResponse::Success => Ok(request.last_log_id()),
+            AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+            AppendResponse::Conflict => {
+                let log_id = request.prev_log_id.ok_or_else(|| Unreachable::from_string("the start of a log cannot conflict"))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+        })
+    }
+
+    /// Sends `heartbeat` after each interval, until one of the requests ends.
+    async fn repeat_heartbeat(&self, heartbeat: AppendRequest, interval: Duration) -> AppendOutcome {
+        let mut outcomes = FuturesUnordered::new();
         loop {
-            // Both are cancel-safe.
-            tokio::select! {
-                biased;
-                Some(response) = responses.next() => match response {
-                    // A report of no progress needs a previous log id.
-                    Ok(Ok(response @ AppendEntriesResponse::Success)) if heartbeat.prev_log_id.is_some() => return response,
-                    Ok(Ok(response @ AppendEntriesResponse::HigherVote(_))) => return response,
-                    // The pending request reports conflicts and errors.
-                    _ => {}
-                },
-                _ = ticks.tick() => if !self.is_paused.load(Ordering::Relaxed) {
-                    let client = self.clone();
-                    let heartbeat = heartbeat.clone();
-                    // The request outlives this call, because HTTP/2 closes a connection with many cancelled requests.
-                    responses.push(tokio::spawn(async move { client.send_empty_append(&heartbeat).await }));
-                },
+            outcomes.push(self.start_append(heartbeat.clone()));
+            if let Ok(Some(outcome)) = tokio::time::timeout(interval, outcomes.next()).await {
+                return outcome;
             }
         }
-    }
-
-    async fn send_empty_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> AppendResult {
-        self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, request, EMPTY_APPEND_TIMEOUT + self.peers.latency().margin()).await
     }
 }
 
 /// Rejects a response with an impossible term, which this manager would otherwise adopt.
-fn require_possible<A: ResponseVote>(sent: &Vote<u64>, response: A) -> Result<A, Unreachable> {
+fn require_possible<A: ResponseVote>(sent: &Vote, response: A) -> Result<A, Unreachable<TypeConfig>> {
     match response.check_response(sent) {
         Ok(()) => Ok(response),
         Err(error) => {
@@ -184,10 +182,6 @@ fn require_possible<A: ResponseVote>(sent: &Vote<u64>, response: A) -> Result<A,
             Err(Unreachable::new(&error))
         }
     }
-}
-
-fn rpc_error<E: std::error::Error>(error: &RpcError) -> RaftRpcError<E> {
-    if must_back_off(error) { RPCError::Unreachable(Unreachable::new(error)) } else { RPCError::Network(NetworkError::new(error)) }
 }
 
 /// Whether the peer is unreachable, has another Raft id, rejects this member, is starting, or has a full disk. Other errors, such as a
@@ -199,92 +193,60 @@ fn must_back_off(error: &RpcError) -> bool {
     error.is_unreachable() || matches!(error, RpcError::Status { status, .. } if WAIT.contains(status))
 }
 
-impl PeerClient {
-    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, heartbeat_interval: Duration) -> AppendResult {
-        let vote = rpc.vote;
-        let before = rpc.prev_log_id;
-        let last = rpc.entries.last().map(|entry| entry.log_id);
-        let Some(pipeline) = self.pipeline.upgrade() else {
-            return self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, RPC_TIMEOUT_MAX).await;
-        };
-        self.replicates |= last.is_some();
-        let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..rpc };
-        let request = async {
-            match last {
-                Some(last) => loop {
-                    let pending = pipeline.begin_append(self.target, self, &rpc, last).map_err(|e| NetworkError::new(&e))?;
-                    let overlaps = pending.overlaps;
-                    match pending.response(last).await {
-                        // The request may have overtaken an earlier one. Its repetition overlaps none.
-                        Ok(AppendEntriesResponse::Conflict) if overlaps => {}
-                        response => break response,
-                    }
-                },
-                None if self.replicates && pipeline.can_skip_empty_append(self.target, vote, before).await => {
-                    Ok(AppendEntriesResponse::Success)
-                }
-                None => self.send_empty_append(&rpc).await,
-            }
-        };
-        let response = tokio::select! {
-            biased;
-            response = request => response,
-            response = self.send_heartbeats(&heartbeat, heartbeat_interval), if self.replicates => match response {
-                // openraft counts the follower for the quorum, and its next request joins the entries in flight.
-                AppendEntriesResponse::Success if last.is_some() => return Ok(AppendEntriesResponse::PartialSuccess(before)),
-                response => Ok(response),
-            },
-        };
-        pipeline.finish_append(self.target, vote, before, last, &response);
-        response
-    }
-}
+impl RaftNetworkV2<TypeConfig> for PeerClient {
+    type SnapshotData = StateSnapshot;
 
-impl RaftNetwork<TypeConfig> for PeerClient {
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
+    async fn append_entries(&mut self, request: AppendRequest, _option: RPCOption) -> AppendOutcome {
+        self.start_append(request).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RaftRpcError<RaftError<u64>>> {
-        if self.is_paused.load(Ordering::Relaxed) {
-            return Err(RPCError::Unreachable(Unreachable::new(&std::io::Error::other("this leader reaches no quorum"))));
-        }
-        let vote = rpc.vote;
-        // openraft passes its heartbeat interval as the timeout.
-        let response = self.append(rpc, option.hard_ttl()).await?;
-        require_possible(&vote, response).map_err(RPCError::Unreachable)
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendOutcome>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
+    {
+        let client = &*self;
+        let outcomes = if client.sends_heartbeats {
+            // openraft passes its heartbeat interval as the timeout.
+            requests.then(move |heartbeat| client.repeat_heartbeat(heartbeat, option.hard_ttl())).boxed()
+        } else {
+            pipeline::send_all(client.clone(), requests.boxed()).boxed()
+        };
+        Box::pin(std::future::ready(Ok(outcomes)))
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, RaftRpcError<RaftError<u64>>> {
-        let request = self.call(RPCTypes::Vote, paths::RAFT_VOTE, &rpc, RPC_TIMEOUT_MAX);
-        let response = self.vote_requests.observe(&rpc, request).await?;
-        require_possible(&rpc.vote, response).map_err(RPCError::Unreachable)
+    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, _option: RPCOption) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let response = self.network.vote_requests.observe(&rpc, self.call(paths::RAFT_VOTE, &rpc, VOTE_TIMEOUT)).await?;
+        Ok(require_possible(&rpc.vote, response)?)
     }
 
     async fn full_snapshot(
         &mut self,
-        vote: Vote<u64>,
-        snapshot: Snapshot<TypeConfig>,
+        vote: Vote,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let header = SnapshotHeader { vote, meta: snapshot.meta };
         let path = path_to(paths::RAFT_SNAPSHOT, self.target);
-        let send =
-            send_snapshot(Arc::clone(&self.peers), self.peers.current_addr(self.target, &self.addr), path, header, snapshot.snapshot);
+        let peers = &self.network.peers;
+        let send = send_snapshot(Arc::clone(peers), peers.current_addr(self.target, &self.addr), path, header, snapshot.snapshot);
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = send => match sent {
                 Ok(Ok(response)) => require_possible(&vote, response).map_err(StreamingError::Unreachable),
-                Ok(Err(fatal)) => Err(StreamingError::RemoteError(RemoteError::new(self.target, fatal))),
+                Ok(Err(stopped)) => Err(StreamingError::Unreachable(Unreachable::new(&stopped))),
                 Err(error) if must_back_off(&error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
                 Err(error) => Err(StreamingError::Network(NetworkError::new(&error))),
             },
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY_DELAY))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY_DELAY)))
     }
 }
 

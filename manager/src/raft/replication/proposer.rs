@@ -1,12 +1,8 @@
 //! Packs queued batches into log entries.
 //!
-//! openraft 0.9 syncs the log once per `client_write`, regardless of concurrency. So one loop drains the queue and proposes its batches as
-//! one entry.
+//! Each entry costs an encryption, a write and a published state. So one loop drains the queue and proposes its batches as one entry.
 
-use super::{
-    pipeline::{OVERLAPPING_APPENDS_MAX, Pipeline},
-    proposal::Proposal,
-};
+use super::{pipeline::OVERLAPPING_ENTRIES_MAX, proposal::Proposal};
 use crate::{
     disk_space::{DiskSpace, WriteClass},
     loops::Loops,
@@ -14,8 +10,9 @@ use crate::{
     raft::{QUORUM_TIMEOUT, Raft, TypeConfig},
     store::{EncodedBatch, ProposeError},
 };
-use openraft::{error::ClientWriteError, raft::ClientWriteResult};
+use openraft::{async_runtime::WatchReceiver, errors::ClientWriteError, impls::ProgressResponder, raft::ClientWriteResult};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use swarm_raftlog::SnapshotStore;
 use swarm_state::Batch;
 use swarm_types::{RemoteManager, Version};
 use tokio::{
@@ -64,11 +61,11 @@ pub struct Proposer {
 impl Proposer {
     /// Starts the loop, which runs until all handles are dropped.
     #[must_use]
-    pub fn start(loops: &Loops, raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, peers: Arc<Peers>) -> Self {
+    pub fn start(loops: &Loops, raft: Raft, disk_space: DiskSpace, snapshots: Arc<SnapshotStore<TypeConfig>>, peers: Arc<Peers>) -> Self {
         let (queue, waiting) = mpsc::channel(BATCHES_WAITING_MAX);
         let callers = Arc::new(());
         let collector = BatchCollector { queue: waiting, left_over: None, callers: Arc::clone(&callers), callers_peak: 0 };
-        loops.spawn("proposer", run(raft, disk_space, pipeline, peers, collector));
+        loops.spawn("proposer", run(raft, disk_space, snapshots, peers, collector));
         Self { queue, callers }
     }
 
@@ -127,9 +124,15 @@ impl BatchCollector {
     }
 }
 
-async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, peers: Arc<Peers>, mut collector: BatchCollector) {
+async fn run(
+    raft: Raft,
+    disk_space: DiskSpace,
+    snapshots: Arc<SnapshotStore<TypeConfig>>,
+    peers: Arc<Peers>,
+    mut collector: BatchCollector,
+) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-    let overlapping = Arc::new(Semaphore::new(OVERLAPPING_APPENDS_MAX - ENTRIES_IN_FLIGHT_MAX));
+    let overlapping = Arc::new(Semaphore::new(OVERLAPPING_ENTRIES_MAX - ENTRIES_IN_FLIGHT_MAX));
     loop {
         let Ok(mut permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
         let Some(mut batches) = collector.collect().await else { return };
@@ -148,23 +151,26 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, peers: 
         if may_overlap && let Ok(overlapping_permit) = Arc::clone(&overlapping).try_acquire_owned() {
             permit = overlapping_permit;
         }
-        let truncations = pipeline.truncation_count();
+        let snapshot_end = snapshots.covered_end();
+        let (responder, written) = ProgressResponder::complete_only();
         // Submitting in this loop keeps the entries in order. Only the wait is spawned.
-        match raft.client_write_ff(Proposal::new(contents)).await {
-            Ok(written) => {
+        match raft.client_write_ff(Proposal::new(contents), Some(responder)).await {
+            Ok(()) => {
                 let raft = raft.clone();
-                let pipeline = Arc::clone(&pipeline);
+                let snapshots = Arc::clone(&snapshots);
                 tokio::spawn(async move {
                     let stopped = "consensus stopped, and it is not known whether the change was stored";
-                    // openraft never responds for an entry that a snapshot from a new leader replaced. The timeout releases the permit.
+                    // openraft does not respond without a quorum. The timeout releases the permit.
                     let result = match tokio::time::timeout(QUORUM_TIMEOUT, written).await {
                         Ok(written) => written.map_err(|_| ProposeError::Closed(stopped.into())),
                         Err(_) => Err(ProposeError::Unconfirmed),
                     };
-                    let is_overwritten =
-                        matches!(result, Ok(Err(ClientWriteError::ForwardToLeader(_)))) && pipeline.truncation_count() != truncations;
-                    let result =
-                        if is_overwritten && voters(&raft) > CERTAIN_LOSS_VOTERS_MAX { Err(ProposeError::Unconfirmed) } else { result };
+                    // A snapshot from a new leader also discards entries, and may contain them.
+                    let may_commit = || snapshots.covered_end() != snapshot_end || voters(&raft) > CERTAIN_LOSS_VOTERS_MAX;
+                    let result = match result {
+                        Ok(Err(ClientWriteError::LogEntryDiscarded(_))) if may_commit() => Err(ProposeError::Unconfirmed),
+                        result => result,
+                    };
                     drop(permit);
                     send_results(senders, result);
                 });
@@ -193,7 +199,7 @@ fn reject_without_space(disk_space: &DiskSpace, batches: Vec<QueuedBatch>, bytes
 /// The number of voters. During joint consensus, the size of the larger configuration.
 fn voters(raft: &Raft) -> usize {
     let metrics = raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = metrics.borrow_watched();
     metrics.membership_config.membership().get_joint_config().iter().map(BTreeSet::len).max().unwrap_or(0)
 }
 
@@ -214,12 +220,12 @@ fn send_results(senders: Vec<oneshot::Sender<Result<Version, ProposeError>>>, re
     }
 }
 
-fn propose_error(error: ClientWriteError<u64, crate::raft::Member>) -> ProposeError {
+fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
     match error {
-        ClientWriteError::ForwardToLeader(to) => {
+        ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to) => {
             ProposeError::NotLeader(to.leader_node.map(|m| RemoteManager { node_id: m.node_id, addr: m.addr }))
         }
-        ClientWriteError::ChangeMembershipError(error) => ProposeError::Closed(error.to_string()),
+        ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => ProposeError::Closed(error.to_string()),
     }
 }
 

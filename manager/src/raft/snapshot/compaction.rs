@@ -8,9 +8,9 @@
 use crate::{
     blocking,
     disk_space::WriteClass,
-    raft::{RaftNode, Tuning},
+    raft::{RaftNode, Tuning, TypeConfig},
 };
-use openraft::error::Fatal;
+use openraft::{async_runtime::WatchReceiver, errors::Fatal};
 use std::{
     num::NonZeroUsize,
     sync::{
@@ -48,11 +48,11 @@ pub(crate) async fn run(node: RaftNode, tuning: Tuning, changes_since_snapshot: 
     let mut compaction = Compaction { node, tuning, changes_since_snapshot, checked_changes: 0, triggered_at: 0, measured_at: None };
     loop {
         ticker.tick().await;
-        if metrics.has_changed().is_err() {
+        if compaction.node.roles.has_changed().is_err() {
             return;
         }
         let (snapshot, end) = {
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             (metrics.snapshot.map_or(0, |s| s.index + 1), metrics.last_log_index.map_or(0, |index| index + 1))
         };
         if let Err(stopped) = compaction.check(snapshot, end).await {
@@ -76,7 +76,7 @@ struct Compaction {
 
 impl Compaction {
     /// `snapshot`: the index after the last entry in the newest snapshot; `end`: the index after the last one in the log.
-    async fn check(&mut self, snapshot: u64, end: u64) -> Result<(), Fatal<u64>> {
+    async fn check(&mut self, snapshot: u64, end: u64) -> Result<(), Fatal<TypeConfig>> {
         let Some(newest) = self.newest_bytes().await else { return Ok(()) };
         let changes = self.changes_since_snapshot.load(Ordering::Relaxed);
         let tasks = self.node.store().state().task_count() as u64;

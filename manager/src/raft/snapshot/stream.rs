@@ -4,25 +4,26 @@ use crate::{
     blocking,
     body_writer::{CHUNK_BYTES, CHUNKS_QUEUED_MAX, write_body},
     peer::Peers,
-    raft::{Member, StateSnapshot},
+    raft::{SnapshotMeta, StateSnapshot, TypeConfig},
 };
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use openraft::{SnapshotMeta, Vote, error::Fatal, raft::SnapshotResponse};
+use openraft::{errors::Fatal, raft::SnapshotResponse};
 use std::{io, sync::Arc};
+use swarm_raftlog::Vote;
 use swarm_rpc::RpcError;
 use tokio::sync::mpsc;
 
-pub(crate) type SnapshotHeader = swarm_protocol::raft::SnapshotHeader<Vote<u64>, SnapshotMeta<u64, Member>>;
+pub(crate) type SnapshotHeader = swarm_protocol::raft::SnapshotHeader<Vote, SnapshotMeta>;
 
 pub(crate) async fn send_snapshot(
     peers: Arc<Peers>,
     addr: String,
     path: String,
     header: SnapshotHeader,
-    snapshot: Box<StateSnapshot>,
-) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
+    snapshot: StateSnapshot,
+) -> Result<Result<SnapshotResponse<TypeConfig>, Fatal<TypeConfig>>, RpcError> {
     if blocking::is_inline() {
         let mut bytes = Vec::new();
         let encoded = write_snapshot(&header, &snapshot, &mut bytes);
@@ -32,7 +33,12 @@ pub(crate) async fn send_snapshot(
     post_snapshot(&peers, &addr, path, write_body(move |out| write_snapshot(&header, &snapshot, out))).await
 }
 
-async fn post_snapshot(peers: &Peers, addr: &str, path: String, body: Body) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
+async fn post_snapshot(
+    peers: &Peers,
+    addr: &str,
+    path: String,
+    body: Body,
+) -> Result<Result<SnapshotResponse<TypeConfig>, Fatal<TypeConfig>>, RpcError> {
     let request = http::Request::post(path).body(body).map_err(|e| RpcError::codec(addr, e))?;
     let response = peers.send(addr, request).await?;
     let bytes = swarm_rpc::read_response(addr, response, CHUNK_BYTES).await?;

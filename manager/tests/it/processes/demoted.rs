@@ -3,12 +3,14 @@
 use super::world::{Manager, POLL_INTERVAL, WAIT_TIMEOUT, World, until};
 use axum::body::Body;
 use http::{Request, StatusCode};
-use openraft::{CommittedLeaderId, LogId, Vote, raft::VoteRequest};
+use openraft::raft::VoteRequest;
 use serde_json::json;
 use std::sync::Arc;
+use swarm_manager::raft::TypeConfig;
 use swarm_manager::{peer::Peers, recovery::member::MemberFile};
 use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::paths;
+use swarm_raftlog::{Vote, log_id};
 
 /// The exit code of a removed manager.
 const NO_MEMBER: Option<i32> = Some(3);
@@ -56,8 +58,8 @@ async fn a_demoted_manager_can_neither_read_keys_nor_stop_the_cluster() {
         tokio::time::timeout(WAIT_TIMEOUT, until_refused(&peers, addr)).await.expect("the manager applies the demotion");
         // The highest possible term would prevent all further elections.
         let to = MemberFile::load(&world.managers[other].state()).unwrap().unwrap().raft_id;
-        let last = LogId::new(CommittedLeaderId::new(u64::MAX, own), u64::MAX);
-        let message = rmp_serde::to_vec_named(&VoteRequest { vote: Vote::new(u64::MAX, own), last_log_id: Some(last) }).unwrap();
+        let last = log_id(u64::MAX, own, u64::MAX);
+        let message = rmp_serde::to_vec_named(&VoteRequest::<TypeConfig>::new(Vote::new(u64::MAX, own), Some(last))).unwrap();
         let request = Request::post(format!("{}?to={to}", paths::RAFT_VOTE)).body(Body::from(message)).unwrap();
         assert_eq!(peers.send(addr, request).await.unwrap().status(), StatusCode::FORBIDDEN);
     }

@@ -3,18 +3,24 @@
 pub(crate) mod disk;
 pub(crate) mod workload;
 
-use std::io::Cursor;
 use std::path::Path;
 
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::{BasicNode, CommittedLeaderId, Entry, EntryPayload, LogId, RaftLogReader, SnapshotMeta, StoredMembership};
+use openraft::type_config::alias::{DefaultEntryOf, SnapshotMetaOf};
+use openraft::{BasicNode, EntryPayload, RaftLogReader, SnapshotMeta, StoredMembership};
 use serde::{Deserialize, Serialize};
-use swarm_raftlog::{Keys, LogError, LogStatus, RaftLog};
+use swarm_raftlog::{Keys, LogError, LogId, LogStatus, RaftLog};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Command {
     #[serde(with = "serde_bytes")]
     pub(crate) bytes: Vec<u8>,
+}
+
+impl std::fmt::Display for Command {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} bytes", self.bytes.len())
+    }
 }
 
 openraft::declare_raft_types!(
@@ -23,41 +29,41 @@ openraft::declare_raft_types!(
         R = (),
         NodeId = u64,
         Node = BasicNode,
-        SnapshotData = Cursor<Vec<u8>>,
 );
 
+pub(crate) type Entry = DefaultEntryOf<Types>;
 pub(crate) type Log = RaftLog<Types>;
 
-pub(crate) fn log_id(term: u64, index: u64) -> LogId<u64> {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+pub(crate) fn log_id(term: u64, index: u64) -> LogId {
+    swarm_raftlog::log_id(term, 1, index)
 }
 
-pub(crate) fn entry(term: u64, index: u64, bytes: Vec<u8>) -> Entry<Types> {
+pub(crate) fn entry(term: u64, index: u64, bytes: Vec<u8>) -> Entry {
     Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(Command { bytes }) }
 }
 
 /// A small entry whose content is its term and index.
-pub(crate) fn small(term: u64, index: u64) -> Entry<Types> {
+pub(crate) fn small(term: u64, index: u64) -> Entry {
     entry(term, index, format!("{term}.{index}").into_bytes())
 }
 
-pub(crate) fn small_entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry<Types>> {
+pub(crate) fn small_entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
     indexes.map(|index| small(term, index)).collect()
 }
 
-pub(crate) fn bytes_of(entry: &Entry<Types>) -> &[u8] {
+pub(crate) fn bytes_of(entry: &Entry) -> &[u8] {
     match &entry.payload {
         EntryPayload::Normal(command) => &command.bytes,
         other => panic!("not a command: {other:?}"),
     }
 }
 
-pub(crate) fn texts(entries: &[Entry<Types>]) -> String {
+pub(crate) fn texts(entries: &[Entry]) -> String {
     entries.iter().map(|entry| String::from_utf8_lossy(bytes_of(entry)).into_owned()).collect::<Vec<_>>().join(" ")
 }
 
-pub(crate) fn meta(index: u64, id: &str) -> SnapshotMeta<u64, BasicNode> {
-    SnapshotMeta { last_log_id: Some(log_id(1, index)), last_membership: StoredMembership::default(), snapshot_id: id.to_owned() }
+pub(crate) fn meta(index: u64) -> SnapshotMetaOf<Types> {
+    SnapshotMeta { last_log_id: Some(log_id(1, index)), last_membership: StoredMembership::default() }
 }
 
 pub(crate) async fn open(dir: &Path) -> Log {
@@ -82,11 +88,11 @@ pub(crate) async fn reopen(log: Log, dir: &Path) -> Log {
     open(dir).await
 }
 
-pub(crate) async fn append(log: &mut Log, entries: Vec<Entry<Types>>) {
+pub(crate) async fn append(log: &mut Log, entries: Vec<Entry>) {
     log.blocking_append(entries).await.unwrap();
 }
 
-pub(crate) async fn read_all(log: &mut Log) -> Vec<Entry<Types>> {
+pub(crate) async fn read_all(log: &mut Log) -> Vec<Entry> {
     log.try_get_log_entries(..).await.unwrap()
 }
 
@@ -103,7 +109,7 @@ pub(crate) async fn bounds(log: &mut Log) -> String {
     }
 }
 
-pub(crate) async fn last_log_id(log: &mut Log) -> Option<LogId<u64>> {
+pub(crate) async fn last_log_id(log: &mut Log) -> Option<LogId> {
     log.get_log_state().await.unwrap().last_log_id
 }
 

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use openraft::storage::RaftLogStorage;
-use openraft::{Entry, Vote};
+use openraft::{RaftLogReader, Vote};
 
-use super::{Log, Types, append, bytes_of, close, entry, last_log_id, log_id, open, read_all};
+use super::{Entry, Log, append, bytes_of, close, entry, last_log_id, log_id, open, read_all};
 
 const DIR: &str = "RAFTLOG_WORKLOAD_DIR";
 const SEED: &str = "RAFTLOG_WORKLOAD_SEED";
@@ -49,7 +49,7 @@ fn content(term: u64, index: u64, len: u64) -> Vec<u8> {
     bytes
 }
 
-fn is_genuine(entry: &Entry<Types>) -> bool {
+fn is_genuine(entry: &Entry) -> bool {
     let bytes = bytes_of(entry);
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(64)]);
     let mut parts = text.split('.').map(str::parse::<u64>);
@@ -91,7 +91,7 @@ async fn write_until_killed(dir: &Path, seed: u64, mix: SizeMix) {
                 let from = from.max(purged);
                 term += 1;
                 report(format_args!("truncating {from}"));
-                log.truncate(log_id(term, from)).await.unwrap();
+                log.truncate_from(from).await.unwrap();
                 report(format_args!("truncated {from}"));
                 next = from;
             }
