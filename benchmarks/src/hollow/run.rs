@@ -193,6 +193,11 @@ async fn measure_feature(
     let first_index = write_marker(&leader.socket(), "before").await?;
     let cores = measure_cores(period).await?;
     let log_entries = write_marker(&leader.socket(), "after").await? - first_index - 1;
+    for path in ["/nodes", "/services", "/tasks"].into_iter().filter(|_| log_entries > 0) {
+        let objects = Api::connect(&leader.socket()).await?.get(path).await?;
+        let changed = objects.as_array().into_iter().flatten().filter(|object| object["Version"]["Index"].as_u64() > Some(first_index));
+        changed.take(3).for_each(|object| println!("A log entry has changed this one of {path}: {object}"));
+    }
     ensure!(hollow.open() == nodes, "{} of {nodes} nodes have a session", hollow.open());
     Ok(ReportCost { cores, idle_cores, log_entries })
 }

@@ -28,7 +28,8 @@ const PAIRS_WITH_TEN: usize = 4;
 const RATIO_MAX: f64 = 1.15;
 /// The target for ten replicas, as a multiple of the time of Docker Swarm.
 const DOCKER_RATIO_MAX: f64 = 0.9;
-/// The numbers of concurrent requests per host that are tried on the engines alone. The fastest counts.
+/// The numbers of concurrent requests per host that are tried on the engines alone. The lowest median counts. The fastest try of
+/// each round would compare the best of three samples with a single one.
 const ALONE_CONCURRENCY: [usize; 3] = [1, 4, 10];
 /// Polling takes CPU time from the containers, so the interval grows from this minimum to a fraction of the elapsed time.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -43,14 +44,15 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let nomad = if options.quick { None } else { Nomad::form(cluster.testbed(), 1)? };
     let mut lines = Vec::new();
     for count in COUNTS {
-        let mut alone = Vec::new();
+        let mut alone = ALONE_CONCURRENCY.map(|_| Vec::new());
         let mut theirs = Vec::new();
         let mut nomad_times = Vec::new();
         let mut ours = Vec::new();
         for _ in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
             nomad_times.extend(nomad.as_ref().map(|nomad| run_job(count, nomad, &cluster)).transpose()?);
-            let tries = ALONE_CONCURRENCY.iter().map(|c| engines_alone(&cluster, count, *c));
-            alone.push(tries.collect::<Result<Vec<_>>>()?.into_iter().min().context("nothing was measured")?);
+            for (times, concurrency) in alone.iter_mut().zip(ALONE_CONCURRENCY) {
+                times.push(engines_alone(&cluster, count, concurrency)?);
+            }
             for _ in 0..if count == 10 && !options.quick { PAIRS_WITH_TEN } else { 1 } {
                 // The order alternates, because the engines still clean up after the previous measurement.
                 let is_docker_first = ours.len() % 2 == 0;
@@ -63,7 +65,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
                 }
             }
         }
-        let alone = median(&alone);
+        println!("{count} replicas: {ours:.2?}; the engines alone with {ALONE_CONCURRENCY:?} requests at a time: {alone:.2?}");
+        let alone = alone.iter().map(|times| median(times)).min().context("nothing was measured")?;
         let ours = median(&ours);
         let ratio = ours.as_secs_f64() / alone.as_secs_f64();
         let all_ratios = ratios(ours, &[("engines alone", &[alone]), ("Docker", &theirs), ("Nomad", &nomad_times)]);
