@@ -2,8 +2,8 @@
 # Builds release binaries and runs the benchmarks against Docker Swarm, Nomad, etcd and earlier builds.
 # usage: bench.sh [ROW]...
 #
-# SWARM_BASELINE_DIR (outage, failover, idle), SWARM_CURVE_BASELINE_DIR and SWARM_PROXY_BASELINE_DIR (distance, proxy) name the
-# finished programs of an earlier build. An empty value leaves that build out.
+# SWARM_BASELINE_DIR (outage, failover), SWARM_RELEASE_BASELINE_DIR (idle), SWARM_CURVE_BASELINE_DIR and SWARM_PROXY_BASELINE_DIR
+# (distance, proxy) name the finished programs of an earlier build. An empty value leaves that build out.
 # MINUTES and BUSY_LOOPS set the duration and the load of the soak.
 set -eu
 
@@ -63,10 +63,18 @@ build_baseline() {
 	touch "$tree/complete"
 }
 
-case " $* " in "  " | *" outage "* | *" failover "* | *" idle "*)
+case " $* " in "  " | *" outage "* | *" failover "*)
 	if [ -z "${SWARM_BASELINE_DIR+set}" ]; then
 		build_baseline 4b4095efd9cbe2822519725fef266bc5b18feeae --workspace --bin swarm-agent --bin swarm-manager
 		export SWARM_BASELINE_DIR="$programs"
+	fi
+	;;
+esac
+
+case " $* " in "  " | *" idle "*)
+	if [ -z "${SWARM_RELEASE_BASELINE_DIR+set}" ]; then
+		build_baseline f2ba2456400b6aaee01340abc4057f18bd710e6e --workspace --bin swarm-agent --bin swarm-manager
+		export SWARM_RELEASE_BASELINE_DIR="$programs"
 	fi
 	;;
 esac

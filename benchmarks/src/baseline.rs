@@ -4,12 +4,14 @@ use anyhow::Result;
 use std::path::PathBuf;
 use swarm_testkit::{AgentOptions, Cluster, Testbed};
 
-/// Names a directory with the `swarm-agent` and the `swarm-manager` of the baseline.
-const VARIABLE: &str = "SWARM_BASELINE_DIR";
+/// Names a directory with the `swarm-agent` and the `swarm-manager` of the baseline for faults.
+pub(crate) const FAULTS: &str = "SWARM_BASELINE_DIR";
+/// The same for the last release.
+pub(crate) const RELEASE: &str = "SWARM_RELEASE_BASELINE_DIR";
 
 /// Forms a swarm of the baseline on hosts of its own. Returns `None` without a baseline.
-pub(crate) fn form(managers: u8, workers: u8) -> Result<Option<Cluster>> {
-    let Some(bin_dir) = find_programs(VARIABLE) else { return Ok(None) };
+pub(crate) fn form(variable: &str, managers: u8, workers: u8) -> Result<Option<Cluster>> {
+    let Some(bin_dir) = find_programs(variable) else { return Ok(None) };
     let options = AgentOptions { bin_dir: Some(bin_dir), ..AgentOptions::default() };
     Cluster::with_options(Testbed::up(managers + workers)?, |_| options.clone())?.form(managers, workers).map(Some)
 }

@@ -15,7 +15,7 @@ pub(super) const BENCHMARK: Benchmark = Benchmark { name: "idle", title: "Memory
 
 /// The target for the manager and its agent together.
 const RSS_MAX: u64 = 40_000_000;
-/// The target for the anonymous memory of each process above the baseline's.
+/// The target for the anonymous memory of each process above that of the last release.
 const GROWTH_MAX: u64 = 3_000_000;
 /// The idle time before the measurement.
 const IDLE: Duration = Duration::from_secs(10);
@@ -28,7 +28,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let mut lines = Vec::new();
     let rounds = if options.quick { 1 } else { ROUNDS };
     for round in 1..=rounds {
-        let baseline = baseline::form(1, 1)?;
+        let baseline = baseline::form(baseline::RELEASE, 1, 1)?;
         let cluster = Cluster::formed(1, 1)?;
         thread::sleep(IDLE);
         theirs.extend(baseline.as_ref().map(measure_processes).transpose()?);

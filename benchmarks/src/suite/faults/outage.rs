@@ -53,7 +53,7 @@ struct FaultReport {
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(MANAGERS, 1)?;
-    let baseline = baseline::form(MANAGERS, 1)?;
+    let baseline = baseline::form(baseline::FAULTS, MANAGERS, 1)?;
     baseline.iter().chain([&cluster]).try_for_each(|cluster| traffic::create_service(cluster, false))?;
     let mut lines = Vec::new();
     let mut reference = None;
