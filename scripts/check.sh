@@ -19,6 +19,7 @@ fi
 cargo fmt --all --check
 cargo run --quiet --locked --package xtask
 sh tests/system/upgrade.sh --check
+sh tests/system/release.sh
 cargo deny --locked check bans licenses
 # It uses one core, and Cargo often leaves one idle.
 sh scripts/web.sh check &

@@ -2,6 +2,7 @@
 # Runs `make test` and everything that is too slow for it. A failed part does not stop the others. usage: test_long.sh [PART]...
 #
 # PACKAGES names a directory with finished packages to test, and SWARM_BIN_DIR one with finished programs to pack.
+# PASSED_PARTS names a file that collects the parts that have passed. They do not run again.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
@@ -103,6 +104,15 @@ trap print_steps EXIT
 trap 'exit 130' HUP INT TERM
 status=0
 parts=${*:-$all_parts}
-for part in $parts; do step "$part" "run_$part" || status=1; done
+passed=${PASSED_PARTS:-/dev/null}
+for part in $parts; do
+	if grep -qsxF "$part" "$passed"; then
+		echo "==> $part has passed before" >&2
+	elif step "$part" "run_$part"; then
+		echo "$part" >>"$passed"
+	else
+		status=1
+	fi
+done
 [ "$status" -eq 0 ] || echo "test-long: to repeat a failed part, run: make test-long PART=NAME" >&2
 exit "$status"
