@@ -4,6 +4,7 @@ use crate::backend::BackendError;
 use http::StatusCode;
 use std::io;
 use swarm_rpc::RpcError;
+use swarm_types::TaskStatus;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageError {
@@ -32,7 +33,10 @@ pub(crate) enum ImageError {
     /// The start of the text fits into the table of tasks.
     #[error("--image-sharing is not on, and only the worker {hostname} has the image {name}; build or load it on a manager")]
     OnlyOnWorker { name: String, hostname: String },
-    #[error("wrong architecture: the swarm has the image {name} only for {architecture}; constrain the service with node.platform.arch")]
+    #[error(
+        "{}the swarm has the image {name} only for {architecture}; constrain the service with node.platform.arch",
+        TaskStatus::WRONG_ARCHITECTURE
+    )]
     OtherArchitecture { name: String, architecture: String },
     #[error("the description of the image is invalid")]
     Manifest(#[from] serde_json::Error),

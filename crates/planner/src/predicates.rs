@@ -46,9 +46,15 @@ pub fn is_unschedulable(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && !task.status.err.is_empty()
 }
 
-/// Whether the task completed, failed or was rejected, as opposed to being shut down or orphaned.
+/// Whether the task completed, failed or was rejected, as opposed to being shut down, orphaned or misassigned.
 pub fn ended_by_itself(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected) && !is_misassigned(task)
+}
+
+/// Whether the task ended only because the scheduler does not know the architecture of an unpinned tag. Its successor inherits a
+/// failure, so a slot that fits no node fails with its second task.
+pub(crate) fn is_misassigned(task: &Task) -> bool {
+    task.status.has_wrong_architecture() && task.running_since.is_none() && task.failures.is_empty()
 }
 
 /// Whether the planner ended the task without confirmation from its agent. Its container may still be running.

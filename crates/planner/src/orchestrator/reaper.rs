@@ -30,6 +30,8 @@ pub(crate) fn reap(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Progress {
     let limit = if is_beside_history { pass.history_limit.min(1) } else { pass.history_limit };
     let tasks = pass.tasks(key);
     let Some((_, older)) = tasks.split_last().filter(|_| limit >= 0) else { return Progress::Complete };
+    // The scheduler needs this rejection to place the newest task.
+    let older = older.split_last().filter(|(last, _)| last.status.has_wrong_architecture()).map_or(older, |(_, rest)| rest);
     let mut surplus = tasks.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
     for task in older {
         if surplus == 0 {

@@ -20,7 +20,7 @@ use crate::{
     },
     join_timeout::is_unregistered,
     plan::Progress,
-    predicates::{ended_by_itself, is_desired, is_live, is_on_node, is_unplaced, may_run_tasks},
+    predicates::{ended_by_itself, is_desired, is_live, is_misassigned, is_on_node, is_unplaced, may_run_tasks},
     slots::SlotKey,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -123,8 +123,9 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     }
     let rules = pass.template().restart;
     let retries_max = if rules.max_attempts == 0 { RETRIES } else { rules.max_attempts };
-    let attempts = pass.tasks(key).iter().filter(|other| other.job_iteration == task.job_iteration).count() as u64;
-    let retries = rules.condition != RestartCondition::None && attempts <= retries_max && !is_excluded;
+    let attempts =
+        pass.tasks(key).iter().filter(|other| other.job_iteration == task.job_iteration && !is_misassigned(other)).count() as u64;
+    let retries = (rules.condition != RestartCondition::None || is_misassigned(task)) && attempts <= retries_max && !is_excluded;
     if orphans::awaits_node(pass, key, task, retries) {
         return;
     }

@@ -27,7 +27,7 @@ pub(crate) struct PlacementRequest<'a> {
     network_drivers: Vec<&'a str>,
     /// The addresses of bound ports that some node reports. No node reports those that all have, such as the one of `docker0`.
     host_addresses: Vec<IpAddr>,
-    /// The nodes that the volumes of the task rule out.
+    /// The nodes that the volumes or the image of the task rule out.
     pub(super) excluded_nodes: BTreeSet<NodeId>,
 }
 

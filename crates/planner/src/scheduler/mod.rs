@@ -31,7 +31,7 @@ use filters::{FilterFailures, PlacementRequest};
 use rank::{NodeChoice, NodeQueue};
 use spread::SpreadTree;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -158,26 +158,40 @@ fn place_tasks(
             }
         }
     }
-    let mut free = free.into_iter().peekable();
-    if free.peek().is_some() {
-        let failing = failing_nodes(pass, service, template.spec.id);
-        let mut filter_failures = FilterFailures::default();
-        pass.loads.sort();
-        let mut nodes = NodeSource::new(&request, pass.loads, failing);
-        while let Some((_, task)) = free.peek() {
-            let id = task.id;
-            let Some(choice) = nodes.next(&request, pass.loads, &mut filter_failures) else { break };
-            let Some((key, task)) = free.next() else { break };
-            drop(task); // An unshared task is edited in place.
-            assign(pass, service, key, id, choice, ASSIGNED);
+    let mut free = VecDeque::from(free);
+    if !free.is_empty() {
+        // A low rank does not suffice, because a spread preference ranks only the nodes of one group.
+        let unfit = nodes_of_wrong_architecture(pass, service, template.spec.id);
+        if !unfit.is_empty() {
+            let mut narrowed = request.clone();
+            narrowed.excluded_nodes = unfit;
+            assign_best_nodes(pass, &narrowed, &mut free);
         }
-        let reason = filter_failures.explain_for(service, pass.loads);
+        let reason = assign_best_nodes(pass, &request, &mut free).explain_for(service, pass.loads);
         for (key, task) in free {
             keep_pending(pass, service, key, &task, &reason, &mut reasons);
         }
     }
     to_record.into_iter().for_each(|(key, task)| volumes::record_placement(pass, service, key, task));
     placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure { service, tasks, reason }));
+}
+
+/// Leaves the tasks for which no node remains, and returns the reasons.
+fn assign_best_nodes(
+    pass: &mut PlanningPass<'_>,
+    request: &PlacementRequest<'_>,
+    tasks: &mut VecDeque<(SlotKey, Arc<Task>)>,
+) -> FilterFailures {
+    let failing = failing_nodes(pass, request.service, request.template.spec.id);
+    let mut filter_failures = FilterFailures::default();
+    pass.loads.sort();
+    let mut nodes = NodeSource::new(request, pass.loads, failing);
+    while let Some((key, id)) = tasks.front().map(|(key, task)| (*key, task.id)) {
+        let Some(choice) = nodes.next(request, pass.loads, &mut filter_failures) else { break };
+        tasks.pop_front(); // An unshared task is edited in place.
+        assign(pass, request.service, key, id, choice, ASSIGNED);
+    }
+    filter_failures
 }
 
 /// Yields the nodes for a group of tasks, best first.
@@ -220,7 +234,7 @@ impl NodeSource {
     }
 }
 
-/// Returns the nodes on which tasks of this template have recently failed too often.
+/// Returns the nodes on which tasks of this template have recently failed too often, or would fail for their architecture.
 fn failing_nodes(pass: &PlanningPass<'_>, service: ServiceId, spec: SpecId) -> BTreeSet<NodeId> {
     let mut failures: BTreeMap<NodeId, usize> = BTreeMap::new();
     for key in pass.failing(service) {
@@ -230,7 +244,23 @@ fn failing_nodes(pass: &PlanningPass<'_>, service: ServiceId, spec: SpecId) -> B
             *failures.entry(failure.node).or_default() += 1;
         }
     }
-    failures.into_iter().filter(|(_, count)| *count >= FAILURES_MAX).map(|(node, _)| node).collect()
+    let failing = failures.into_iter().filter(|(_, count)| *count >= FAILURES_MAX).map(|(node, _)| node);
+    failing.chain(nodes_of_wrong_architecture(pass, service, spec)).collect()
+}
+
+/// Returns the nodes for whose architecture an agent has recently found no build. They remain the last choice, because a build can appear
+/// without a change of the state.
+fn nodes_of_wrong_architecture(pass: &PlanningPass<'_>, service: ServiceId, spec: SpecId) -> BTreeSet<NodeId> {
+    let mut architectures = BTreeSet::new();
+    for key in pass.failing(service) {
+        let tasks = pass.tasks(service, key);
+        let rejected =
+            tasks.iter().filter(|t| t.spec == spec && t.status.has_wrong_architecture() && pass.now.since(t.updated_at) < FAILURE_WINDOW);
+        let nodes = rejected.filter_map(|task| pass.state.node(task.node_id?));
+        architectures.extend(nodes.map(|node| &node.api.description.platform.architecture));
+    }
+    let nodes_of = |name| pass.state.nodes().filter(move |node| String::eq(&node.api.description.platform.architecture, name));
+    architectures.into_iter().flat_map(nodes_of).map(|node| node.id()).collect()
 }
 
 fn assign(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, task: TaskId, (node, generic): NodeChoice, message: &str) {

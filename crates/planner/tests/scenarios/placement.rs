@@ -1,6 +1,7 @@
 //! Tests the scheduler's filters, ranking and spread preferences.
 
-use crate::world::{GIB, World, constrain, host_port, reserve_memory};
+use crate::world::{GIB, World, constrain, host_port, reserve_memory, restart};
+use std::time::Duration;
 use swarm_types::*;
 
 fn reason(world: &mut World) -> String {
@@ -265,6 +266,79 @@ fn the_platform_must_be_one_of_the_images() {
     world.edit_node("n2", |n| n.api.description.platform = platform("aarch64"));
     world.settle();
     assert_eq!(world.spread("web"), [0, 2]);
+}
+
+/// Only n4 is no Arm machine. It has a zone of its own.
+fn mixed_world() -> World {
+    let mut world = World::with_nodes(4);
+    for name in ["n1", "n2", "n3"] {
+        world.edit_node(name, |node| node.api.description.platform.architecture = "aarch64".into());
+    }
+    world.label("n4", "zone", "east");
+    world
+}
+
+/// Runs for 30 s, in which only n4 can start a task. Returns the number of rejected tasks.
+fn run_without_arm_build(world: &mut World) -> usize {
+    let mut rejections = 0;
+    for _ in 0..30 {
+        world.step();
+        let is_unfit = |task: &swarm_state::Task| task.status.state == TaskState::Assigned && task.node_id != Some(world.node_id("n4"));
+        let unfit: Vec<_> =
+            world.state.tasks().filter(|task| is_unfit(task)).map(|task| (task.node_id.expect("is assigned"), task.id)).collect();
+        rejections += unfit.len();
+        for (node, task) in unfit {
+            let err = "wrong architecture: the swarm has the image web:latest only for amd64".into();
+            world.record_reports(node, &[(task, TaskStatus { state: TaskState::Rejected, err, ..TaskStatus::default() })]);
+        }
+        world.run_agents();
+        world.advance(1);
+    }
+    rejections
+}
+
+#[test]
+fn one_rejection_moves_a_slot_to_the_architecture_of_its_image() {
+    let edits: [fn(&mut ServiceSpec); 4] = [
+        |_| {},
+        |spec| restart(RestartCondition::None, Duration::ZERO, 0)(spec),
+        |spec| restart(RestartCondition::Any, Duration::from_secs(3600), 1)(spec),
+        |spec| {
+            let placement = r#"{"Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.zone"}}]}"#;
+            spec.task_template.placement = serde_json::from_str(placement).unwrap();
+        },
+    ];
+    for history in [5, 1, 0] {
+        for (index, edit) in edits.iter().enumerate() {
+            let mut world = mixed_world().service_with("web", 4, edit);
+            world.history_limit(history);
+            let rejections = run_without_arm_build(&mut world);
+            assert!(rejections <= 3, "{rejections} in case {index} with a history of {history}");
+            assert_eq!(world.running("web"), 4, "case {index} with a history of {history}");
+        }
+    }
+}
+
+#[test]
+fn an_update_fails_for_the_architecture_only_if_no_node_fits() {
+    for (availability, expected) in [(Availability::Active, "completed"), (Availability::Pause, "wrong architecture")] {
+        let mut world = mixed_world().service("web", 4).settled();
+        world.availability("n4", availability);
+        world.image("web", "web:latest");
+        assert!(run_without_arm_build(&mut world) > 0);
+        assert!(world.update_status("web").contains(expected), "{}", world.update_status("web"));
+        assert_eq!(world.running("web"), 4);
+    }
+}
+
+#[test]
+fn a_later_build_starts_on_the_architecture_that_lacked_one() {
+    let mut world = mixed_world().service("web", 1);
+    world.drain("n4");
+    let rejections = run_without_arm_build(&mut world);
+    assert!(rejections < 10, "{rejections} tasks have ignored the restart delay");
+    world.settle_for(10);
+    assert_eq!(world.running("web"), 1);
 }
 
 #[test]

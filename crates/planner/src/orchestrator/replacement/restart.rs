@@ -3,7 +3,7 @@
 use super::predecessor::{running_predecessor, stopping_predecessor};
 use crate::{
     orchestrator::service_pass::ServicePass,
-    predicates::{ended_by_itself, is_draining, is_live, task_to_replace},
+    predicates::{ended_by_itself, is_draining, is_live, is_misassigned, task_to_replace},
     slots::SlotKey,
     specs::{defaults::FAILURE_WINDOW, template::RestartRules},
 };
@@ -43,6 +43,7 @@ fn uses_attempt(task: &Task) -> bool {
 /// Applies the restart policy of the task's own template.
 pub(crate) fn should_restart(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     pass.planning.template(task.spec).is_none_or(|template| policy_allows_restart(&template.restart, task))
+        || is_misassigned(task)
         || is_lost_with_cluster(pass, task)
 }
 

@@ -10,13 +10,13 @@ use crate::{
         replacement::settings::{UpdateSettings, is_rolling_back},
         service_pass::ServicePass,
     },
-    predicates::{is_created_by_update, is_desired},
+    predicates::{ended_by_itself, is_created_by_update, is_desired},
     rollbacks::rollback_versions,
     slots::SlotKey,
     status_text::is_canary_rollback,
 };
 use swarm_state::{Rollout, Service, StoredSpec, Task};
-use swarm_types::{FailureAction, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus, Version};
+use swarm_types::{FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
 
 /// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if too many have failed.
 pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
@@ -32,7 +32,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             return;
         }
         let early = task.running_since.is_none_or(|since| task.updated_at.since(since) <= settings.monitor);
-        let ended = is_desired(task) && matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
+        let ended = is_desired(task) && ended_by_itself(task);
         if !is_created_by_update(task, &service) || rollout.failed.contains(&task.id) {
             continue;
         }
