@@ -4,11 +4,16 @@
 //! Docker client, openssl or dockerd sees.
 
 pub mod chaos;
+pub mod disks;
 pub mod networks;
+pub mod postgres;
+pub mod registry;
 pub mod runner;
 pub mod scenario;
 pub mod services;
+pub mod shell;
 pub mod walkthrough;
+pub mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use swarm_testkit::Cluster;
 
-use crate::{inspect_container, text_at};
+use crate::{LONG_TIMEOUT, TIMEOUT, inspect_container, services::swarm_stdout, text_at};
 
 /// A running container and its addresses.
 #[derive(Debug)]
@@ -77,4 +77,16 @@ pub fn diagnose_network(cluster: &Cluster, network: &str, nodes: usize) -> Resul
 #[must_use]
 pub fn normalize_address(text: &str) -> String {
     text.trim().trim_start_matches('[').trim_start_matches("::ffff:").trim_end_matches(']').to_owned()
+}
+
+/// Returns when each node has opened or closed its VXLAN port.
+pub fn set_encryption(cluster: &Cluster, setting: &str) -> Result<()> {
+    // The switch refuses while a node is too slow to test its paths.
+    cluster.until("the switch", LONG_TIMEOUT, || swarm_stdout(cluster, &format!("update --encrypt={setting}")))?;
+    cluster.testbed().hosts().iter().try_for_each(|host| {
+        cluster.until("the VXLAN port", TIMEOUT, || {
+            ensure!(host.sh("ss -Huln sport 4789")?.ok()?.is_empty() == (setting == "on"), "on {}", host.hostname());
+            Ok(())
+        })
+    })
 }

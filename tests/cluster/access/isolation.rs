@@ -3,11 +3,12 @@
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, DockerRelease, WEB_1, WEB_2};
+use swarm_tests::registry::{self, Registry};
 use swarm_tests::services::{TaskContainer, create, remove, swarm, swarm_stdout, wait_for_container};
 use swarm_tests::{TIMEOUT, text_at};
 
 use super::WORKER;
-use crate::one_host::registry::{self, Registry};
+use crate::one_host::registry::with_login;
 
 /// The first host and the worker serve this port themselves.
 const HOST_PORT: u16 = 18_600;
@@ -137,7 +138,7 @@ fn check_images(cluster: &Cluster) -> Result<()> {
     expect_rejection(cluster, "jail_digest", &by_digest, "No such image")?;
     expect_start(cluster, "jail_x_digest", &by_digest)?;
     let line = format!("service create --detach --no-resolve-image --with-registry-auth {}", flags(cluster, "jail_pull", &private));
-    registry::with_login(cluster, &line)?.ok()?;
+    with_login(cluster, &line)?.ok()?;
     ensure!(wait_for_container(cluster, "jail_pull")?.container["Image"] != copy, "the task runs the node's copy");
     ensure!(id_of(&private)? == copy, "the pull has moved the tag");
     drop(registry);

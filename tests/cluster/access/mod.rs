@@ -9,11 +9,11 @@ mod isolation;
 mod policies;
 mod roles;
 mod service_accounts;
-mod shell;
 
 use anyhow::Result;
 use swarm_testkit::Cluster;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
+use swarm_tests::shell;
 
 /// The host that runs the tasks of deployers.
 const WORKER: u8 = 3;

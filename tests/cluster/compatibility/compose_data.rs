@@ -1,10 +1,10 @@
 //! Takes PostgreSQL from `docker compose up` on a node into a stack with another name. These checks run in the scenario of `compose_app.rs`.
 
 use super::compose_app::run_script;
-use crate::workloads::volume_data::{POSTGRES, query};
 use anyhow::{Result, ensure};
 use serde_json::json;
 use swarm_testkit::Cluster;
+use swarm_tests::postgres::{POSTGRES, query};
 use swarm_tests::services::{swarm_stdout, wait_for_no_containers};
 use swarm_tests::{LONG_TIMEOUT, walkthrough::load_image};
 

@@ -2,10 +2,11 @@
 
 use super::{constrain, deploy, prune_host, sticky_service, while_drained};
 use crate::deployments::TestStack;
-use crate::workloads::volume_data::{CREATE_TABLE, POSTGRES, expect_all_rows, query, writer_service};
+use crate::workloads::volume_data::{CREATE_TABLE, expect_all_rows, writer_service};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 use swarm_testkit::Cluster;
+use swarm_tests::postgres::{POSTGRES, query};
 use swarm_tests::{LONG_TIMEOUT, chaos::SeededRng, walkthrough::load_image};
 
 #[derive(Debug, Clone, Copy)]

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, Role, Testbed, WEB_1};
-use swarm_tests::networks::{diagnose_network, get_from, task_endpoints};
+use swarm_tests::networks::{diagnose_network, get_from, set_encryption, task_endpoints};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, swarm, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, task_containers_on};
@@ -45,18 +45,6 @@ fn set_up() -> Result<Cluster> {
     create(&cluster, &format!("--name web {flags} {WEB_1}"))?;
     cluster.wait_running("web", 2, TIMEOUT)?;
     Ok(cluster)
-}
-
-/// Returns when each node has opened or closed its VXLAN port.
-pub(super) fn set_encryption(cluster: &Cluster, setting: &str) -> Result<()> {
-    // The switch refuses while a node is too slow to test its paths.
-    cluster.until("the switch", LONG_TIMEOUT, || swarm_stdout(cluster, &format!("update --encrypt={setting}")))?;
-    cluster.testbed().hosts().iter().try_for_each(|host| {
-        cluster.until("the VXLAN port", TIMEOUT, || {
-            ensure!(host.sh("ss -Huln sport 4789")?.ok()?.is_empty() == (setting == "on"), "on {}", host.hostname());
-            Ok(())
-        })
-    })
 }
 
 fn expect_large_page(cluster: &Cluster, from: u8, to: u8) -> Result<()> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, DistantLink, Role, Testbed, WEB_1};
-use swarm_tests::networks::{diagnose_network, task_endpoints, wait_until_tasks_connect};
+use swarm_tests::networks::{diagnose_network, set_encryption, task_endpoints, wait_until_tasks_connect};
 use swarm_tests::scenario::{Check, CheckOrder, Fixture, Scenario};
 use swarm_tests::services::{create, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
@@ -86,7 +86,7 @@ fn traffic_crosses_nat(cluster: &Cluster) -> Result<()> {
 
 fn encrypted_traffic_crosses_nat(cluster: &Cluster) -> Result<()> {
     for setting in ["on", "off"] {
-        super::encryption_switch::set_encryption(cluster, setting)?;
+        set_encryption(cluster, setting)?;
         wait_until_tasks_connect(cluster, "inner")?;
         expect_mesh_and_routes(cluster)?;
     }

@@ -4,11 +4,12 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{AgentOptions, Cluster, DockerRelease, Host, Output, Request, Testbed, run_with_timeout};
+use swarm_tests::registry::{self, Registry};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{remove, service, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, create_service, expect_stdout, service_spec, text_at};
 
-use crate::one_host::registry::{self, Registry};
+use crate::one_host::registry::{update_like_docker_29, with_login};
 
 const CHECKS: &[Check<Cluster>] = &[
     ("a worker does not choose the image of another node", workers_do_not_choose_images),
@@ -142,7 +143,7 @@ fn unpinned_tags_are_fetched(cluster: &Cluster) -> Result<()> {
     wait_for_version(cluster, "plain", 3, 1)?;
     for version in [2, 3] {
         build(cluster, 1, "plain", version)?;
-        registry::update_like_docker_29(cluster, "plain", "plain:latest", "")?;
+        update_like_docker_29(cluster, "plain", "plain:latest", "")?;
         wait_for_version(cluster, "plain", 3, version)?;
     }
     remove(cluster, &["plain"])
@@ -252,7 +253,7 @@ fn one_node_pulls(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "update --share-pulled-images=on")?;
     let log = cluster.host(1).dir().join("registry/log");
     let earlier_bytes = fs::read_to_string(&log)?.len();
-    registry::with_login(cluster, &format!("service create -d --name pulled --mode global --with-registry-auth {image}"))?.ok()?;
+    with_login(cluster, &format!("service create -d --name pulled --mode global --with-registry-auth {image}"))?.ok()?;
     wait_for_version(cluster, "pulled", 3, 1)?;
     let log = fs::read_to_string(&log)?.split_off(earlier_bytes);
     let size = |line: &str| line.split("HTTP/1.1\" 200 ").nth(1)?.split(' ').next()?.parse::<u64>().ok();

@@ -1,12 +1,11 @@
 //! Tests a registry that requires a password. The credentials reach the nodes that need them and appear nowhere else.
 
 use std::fs;
-use std::path::PathBuf;
-use std::process::{Child, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{AgentOptions, Cluster, Host, Output, Request, SLEEP, Testbed, run};
+use swarm_tests::registry::{HTPASSWD, LOGIN, PASSWORD, Registry, address, config_dir, image, write_config};
 use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
 use swarm_tests::services::{expect_failure, expect_fields, remove, service, swarm, swarm_stdout, words};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, text_at};
@@ -14,11 +13,6 @@ use swarm_tests::{LONG_TIMEOUT, TIMEOUT, text_at};
 use super::image_sharing::{build, sh, wait_for_version};
 use crate::operations::metrics::expect_metric;
 
-/// The bcrypt hash of the password below, at a low cost.
-const HTPASSWD: &str = "me:$2b$05$abcdefghijklmnopqrstuudOv0F1kaz3Xh7fxP.RlrrTv0Q7I9qxG\n";
-/// `me:` and the password in base64. The password encodes differently in standard and URL-safe base64.
-const LOGIN: &str = "bWU6c2VjcmV0P34=";
-const PASSWORD: &str = "secret?~";
 /// `{"username":"me","password":"secret?~"}`
 const AUTH_HEADER: &str = "eyJ1c2VybmFtZSI6Im1lIiwicGFzc3dvcmQiOiJzZWNyZXQ_fiJ9";
 /// The host that runs the tasks. The registry is on the first host.
@@ -74,71 +68,6 @@ impl Fixture for Setup {
     fn testbed(&self) -> Option<&swarm_testkit::Testbed> {
         Some(self.cluster.testbed())
     }
-}
-
-/// A registry process that is killed on drop.
-pub(crate) struct Registry(Child);
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
-
-impl Registry {
-    pub(crate) fn start(cluster: &Cluster) -> Result<Self> {
-        let host = cluster.host(1);
-        let dir = host.dir().join("registry");
-        fs::create_dir_all(&dir)?;
-        fs::write(dir.join("htpasswd"), HTPASSWD)?;
-        let config = json!({
-            "version": "0.1",
-            "storage": {"filesystem": {"rootdirectory": dir.join("data")}},
-            "http": {"addr": "0.0.0.0:5000"},
-            "auth": {"htpasswd": {"realm": "bed", "path": dir.join("htpasswd")}},
-        });
-        // JSON is YAML.
-        fs::write(dir.join("config.yml"), config.to_string())?;
-        let mut command = host.command("docker-registry");
-        command.arg("serve").arg(dir.join("config.yml")).stdin(Stdio::null());
-        command.stdout(fs::File::create(dir.join("log"))?).stderr(Stdio::null());
-        let registry = Self(command.spawn().context("docker-registry")?);
-        cluster.until("a response from the registry", TIMEOUT, || host.connect((host.ip(), 5000), TIMEOUT).map(drop))?;
-        Ok(registry)
-    }
-
-    /// Pushes two images, and writes a client configuration with the login on the first host.
-    pub(crate) fn push_images(&self, cluster: &Cluster) -> Result<()> {
-        let host = cluster.host(1);
-        write_config(cluster, "login", &json!({"auths": {address(cluster): {"auth": LOGIN}}}))?;
-        let config = config_dir(cluster, "login").display().to_string();
-        for tag in ["1", "2"] {
-            host.docker(&["tag", SLEEP, &image(cluster, tag)])?.ok()?;
-            host.docker(&["--config", &config, "push", &image(cluster, tag)])?.ok()?;
-            host.docker(&["rmi", &image(cluster, tag)])?.ok()?;
-        }
-        Ok(())
-    }
-}
-
-fn address(cluster: &Cluster) -> String {
-    format!("{}:5000", cluster.host(1).ip())
-}
-
-pub(crate) fn image(cluster: &Cluster, tag: &str) -> String {
-    format!("{}/private:{tag}", address(cluster))
-}
-
-fn config_dir(cluster: &Cluster, name: &str) -> PathBuf {
-    cluster.host(1).dir().join(name)
-}
-
-fn write_config(cluster: &Cluster, name: &str, config: &serde_json::Value) -> Result<()> {
-    let dir = config_dir(cluster, name);
-    fs::create_dir_all(&dir)?;
-    Ok(fs::write(dir.join("config.json"), config.to_string())?)
 }
 
 /// Removes the image from the worker, so that it has to be pulled.

@@ -1,13 +1,13 @@
 //! The files of a volume survive moves, crashes, an export and an import.
 
 use crate::deployments::{TestStack, expect_exit, kill_leader};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use swarm_testkit::{BUSYBOX, Cluster, Output, Request, run_with_timeout};
+use swarm_tests::postgres::{POSTGRES, query};
 use swarm_tests::{LONG_TIMEOUT, walkthrough::load_image};
 
-pub(crate) const POSTGRES: &str = "swarm-example/postgres:1";
 pub(crate) const CREATE_TABLE: &str = "create table if not exists entries (id uuid primary key)";
 const DATABASE: &str = "ledger_db";
 /// Prints the id of each row after its commit. A sequence would issue the id of a lost row again. The timeouts end a connection to
@@ -79,14 +79,6 @@ fn wait_for_moves(cluster: &Cluster) -> Result<Option<String>> {
         let Some(other) = own.find(|status| status["Phase"] != "completed") else { return Ok(None) };
         ensure!(other["Phase"] == "failed", "{moves}");
         Ok(other["Error"].as_str().map(str::to_owned))
-    })
-}
-
-/// Waits for the database. Returns its host and the rows.
-pub(crate) fn query(cluster: &Cluster, database: &str, statement: &str) -> Result<(u8, BTreeSet<String>)> {
-    cluster.until("the database", LONG_TIMEOUT, || {
-        let (host, id) = cluster.containers(database)?.pop().context("no container")?;
-        Ok((host, cluster.host(host).docker(&["exec", &id, "psql", "-qAtc", statement])?.lines()?.into_iter().collect()))
     })
 }
 

@@ -27,6 +27,8 @@ const FRAME_BYTES_MAX: usize = 2048;
 /// Delays and loses the frames of one host. Dropping it disconnects the host.
 #[derive(Debug)]
 pub struct DistantLink {
+    /// The name of the host that was moved away, and the prefix of the devices.
+    port: String,
     _stop: PipeWriter,
 }
 
@@ -117,7 +119,17 @@ impl Testbed {
              ip link set {port}far master {port}site txqueuelen 10000 up
              ip link set {port} master {port}site"
         ))?;
-        Ok(DistantLink { _stop: stop_tx })
+        Ok(DistantLink { port: port.to_owned(), _stop: stop_tx })
+    }
+
+    /// Moves a further host to the far end of the link, or returns one there after its boot.
+    pub fn join_site(&self, host: &Host, link: &DistantLink) -> Result<()> {
+        self.outside_sh(&format!("ip link set {} master {}site", host.hostname(), link.port)).map(drop)
+    }
+
+    /// Cuts or repairs the link. The hosts at each end still reach each other.
+    pub fn set_site_link(&self, link: &DistantLink, is_up: bool) -> Result<()> {
+        self.outside_sh(&format!("ip link set {}near {}", link.port, if is_up { "up" } else { "down" })).map(drop)
     }
 }
 

@@ -4,25 +4,16 @@ use std::fs::File;
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, SLEEP};
+use swarm_tests::registry::{self, Registry};
 use swarm_tests::services::{create, expect_failure, swarm, swarm_stdout};
-use swarm_tests::{TIMEOUT, expect_stdout};
+use swarm_tests::{TIMEOUT, disks, expect_stdout};
 
 use super::wait_for_cleanup;
-use crate::one_host::registry::{self, Registry};
 
 pub(crate) fn set_up() -> Result<Cluster> {
     let cluster = Cluster::up(1)?;
     let host = cluster.host(1);
-    cluster.agent(1).stop()?;
-    host.stop_dockerd()?;
-    let script = format!(
-        "set -e; cd {}; mkfs.ext4 -q -b 4096 disk.img 400M; mkdir disk; mount -o loop disk.img disk
-        for dir in {} {}; do cp -a $dir disk/; mount --bind disk/${{dir##*/}} $dir; done",
-        host.dir().display(),
-        host.docker_data().display(),
-        cluster.agent(1).state_dir().display()
-    );
-    host.sh(&script)?.ok()?;
+    disks::move_to_own_disk(cluster.agent(1), "400M")?;
     host.start_dockerd_with(&["--log-opt", "max-size=3m"])?;
     cluster.agent(1).start_again()?;
     cluster.form(1, 0)

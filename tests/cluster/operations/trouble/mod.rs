@@ -2,7 +2,6 @@
 //! each fault, and its advice must cure it.
 
 mod faults;
-mod webhook;
 
 use crate::deployments::{TestStack, expect_exit};
 use anyhow::{Context as _, Result, ensure};
@@ -12,7 +11,7 @@ use swarm_testkit::{AgentOptions, BUSYBOX, Cluster, METRICS_PORT, Request, Testb
 use swarm_tests::TIMEOUT;
 use swarm_tests::scenario::{Check, CheckOrder, Fixture, Scenario};
 use swarm_tests::services::{swarm, swarm_stdout};
-use webhook::Webhook;
+use swarm_tests::webhook::Webhook;
 
 /// Most of a fault's time is waiting. More crash loops than this keep two cores busy.
 const CONCURRENT_FAULTS: usize = 6;

@@ -7,25 +7,28 @@ use std::{
     net::{TcpListener, TcpStream},
     sync::{Arc, Mutex},
     thread,
+    time::{Duration, Instant},
 };
 use swarm_testkit::Testbed;
 
-pub(super) struct Webhook {
-    pub(super) url: String,
+pub struct Webhook {
+    pub url: String,
     /// Oldest first.
-    alerts: Arc<Mutex<Vec<Value>>>,
+    alerts: Arc<Mutex<Vec<(Instant, Value)>>>,
 }
 
 impl Webhook {
     /// Serves until the process of the scenario ends.
-    pub(super) fn start(testbed: &Testbed) -> Result<Self> {
+    pub fn start(testbed: &Testbed) -> Result<Self> {
         let listener = testbed.run_outside(|| Ok(TcpListener::bind((testbed.outside_address(), 0))?))?;
         let webhook = Self { url: format!("http://{}/alerts", listener.local_addr()?), alerts: Arc::default() };
         let alerts = Arc::clone(&webhook.alerts);
         thread::spawn(move || {
             for stream in listener.incoming() {
                 match stream.map_err(Into::into).and_then(receive) {
-                    Ok(received) => alerts.lock().expect("no thread panics").extend(received),
+                    Ok(received) => {
+                        alerts.lock().expect("no thread panics").extend(received.into_iter().map(|alert| (Instant::now(), alert)))
+                    }
                     Err(error) => println!("the webhook has lost a request: {error:#}"),
                 }
             }
@@ -33,14 +36,21 @@ impl Webhook {
         Ok(webhook)
     }
 
+    /// Returns each alert with the time of its arrival, oldest first.
+    pub fn alerts(&self) -> Vec<(Instant, Value)> {
+        self.alerts.lock().expect("no thread panics").clone()
+    }
+
     /// Returns null if no alert had the key.
-    pub(super) fn last_state(&self, key: &Value) -> Value {
+    pub fn last_state(&self, key: &Value) -> Value {
         let alerts = self.alerts.lock().expect("no thread panics");
-        alerts.iter().rfind(|alert| alert["Key"] == *key).map(|alert| alert["State"].clone()).unwrap_or_default()
+        alerts.iter().rfind(|(_, alert)| alert["Key"] == *key).map(|(_, alert)| alert["State"].clone()).unwrap_or_default()
     }
 }
 
 fn receive(stream: TcpStream) -> Result<Vec<Value>> {
+    // A sender that loses its power never closes the connection.
+    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut reader = BufReader::new(stream);
     let mut length = None;
     for line in reader.by_ref().lines() {
