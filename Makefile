@@ -28,8 +28,8 @@ sim: ## Run the simulation: SEED=7 for one seed, SEEDS=0..1000 for many
 bench: ## Compare with Docker Swarm, Nomad and etcd; ROW=writes runs one benchmark, ROW=list lists them
 	@sh scripts/bench.sh $(ROW)
 
-chaos: ## Inject random faults into a cluster under write load and check that nothing is lost; MINUTES=15 MANAGERS=5 SEED=…
-	@sh scripts/chaos.sh "$(MINUTES)" "$(SEED)" "$(MANAGERS)"
+chaos: ## Inject random faults into a cluster, and then into an application; PART=application MINUTES=20 MANAGERS=5 SEED=…
+	@sh scripts/chaos.sh "$(MINUTES)" "$(SEED)" "$(MANAGERS)" "$(PART)"
 
 fuzz: ## Fuzz the parsers of untrusted input; TARGET=dns runs one, MINUTES=5 each; needs cargo-fuzz
 	@sh scripts/setup.sh fuzz && sh scripts/fuzz.sh "$(TARGET)" "$(MINUTES)"

@@ -41,6 +41,10 @@ require_group() {
 		# Docker 20.10, the reference of the conformance checks, links this library.
 		ldconfig --print-cache | grep -qF libdevmapper.so || add libdevmapper1.02.1
 		;;
+	chaos)
+		require docker-registry mkfs.ext4:e2fsprogs
+		require_python ensurepip:python3-venv
+		;;
 	packages)
 		require xz:xz-utils
 		require_python ensurepip:python3-venv

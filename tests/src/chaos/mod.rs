@@ -3,7 +3,10 @@
 //!
 //! After all faults are undone, every manager must have every acknowledged write, and exactly the desired containers must run. The
 //! VIP and the mesh port of each host must lead to all hosts.
+//!
+//! [`application`] is the second part of the test.
 
+pub mod application;
 mod faults;
 mod paths;
 mod recoveries;

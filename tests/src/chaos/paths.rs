@@ -78,10 +78,13 @@ pub(super) fn check_all_paths(cluster: &Cluster) -> Result<()> {
     clients.iter().try_for_each(|client| client.wait_for_all_hosts(cluster))
 }
 
-fn partition_leader(cluster: &Cluster, recorder: &WriteRecorder, kind: FaultKind) -> Result<Duration> {
+pub(super) fn wait_for_leader(cluster: &Cluster) -> Result<u8> {
     let is_leader = |host: &u8| cluster.node(*host).is_ok_and(|node| node["ManagerStatus"]["Leader"] == true);
-    let host = until("a leader", RECOVERY_TIMEOUT, || (1..=manager_count(cluster)).find(is_leader).context("no manager leads"))?;
-    let fault = Fault { host, kind };
+    until("a leader", RECOVERY_TIMEOUT, || (1..=manager_count(cluster)).find(is_leader).context("no manager leads"))
+}
+
+fn partition_leader(cluster: &Cluster, recorder: &WriteRecorder, kind: FaultKind) -> Result<Duration> {
+    let fault = Fault { host: wait_for_leader(cluster)?, kind };
     fault.inject(cluster)?;
     let broken_at = Instant::now();
     // Each writer may still get the response to one earlier write.
