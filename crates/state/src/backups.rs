@@ -45,7 +45,7 @@ pub struct BackupSource {
     pub last_backup: Option<BackupAttempt>,
     pub last_verification: Option<BackupAttempt>,
     pub last_prune: Option<BackupAttempt>,
-    /// The part that the next regular verification reads, from 1. `None` after a whole verification has failed.
+    /// The part that the next regular verification reads, from 1. `None` after a whole verification or a restore has failed.
     pub next_part: Option<u32>,
     /// The snapshots that retention has dropped. The newest backup of the state may still name them. Each success sets it.
     pub expired: Option<BTreeSet<String>>,
