@@ -51,6 +51,11 @@ pub(crate) struct VoteRequests {
 }
 
 impl VoteRequests {
+    /// Records that a voter rejects this manager as removed. That voter has a longer log, but does not reveal it.
+    pub(super) fn record_removal(&self) {
+        self.saw_longer_log.store(true, Ordering::Relaxed);
+    }
+
     /// Waits for the response to `request` and passes it on.
     pub(super) async fn observe<E>(
         &self,
@@ -153,15 +158,21 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
 mod tests {
     use super::*;
     use crate::{
-        peer::Peers,
-        raft::{Entry, Member, Tuning, tests::StalledPeer},
+        call::CallError,
+        peer::{Peers, Transport},
+        raft::{Entry, Member, Tuning, replication::network::Network, tests::StalledPeer},
     };
+    use axum::{body::Body, response::IntoResponse};
+    use futures_util::future::BoxFuture;
+    use http::{Request, Response, StatusCode};
     use openraft::{
-        EntryPayload,
+        EntryPayload, RaftNetworkFactory, RaftNetworkV2,
+        network::RPCOption,
         storage::{RaftLogStorage, RaftLogStorageExt},
     };
     use std::collections::BTreeMap;
     use swarm_raftlog::{Keys, RaftLog, Vote, log_id};
+    use swarm_rpc::RpcError;
 
     #[track_caller]
     fn assert_within(timeout: &ElectionTimeout, sync_ms: u64, expected_ms: Range<u128>) {
@@ -194,6 +205,26 @@ mod tests {
         let refusal = async { Ok::<_, ()>(VoteResponse::new(vote, log_end(8), false)) };
         requests.observe(&VoteRequest::new(vote, log_end(7)), refusal).await.expect("is passed on");
         assert_within(&timeout, 0, 1200..2000);
+    }
+
+    struct RejectingPeer;
+
+    impl Transport for RejectingPeer {
+        fn send<'a>(&'a self, _addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+            Box::pin(async { Ok(CallError::new(StatusCode::FORBIDDEN, "no longer a manager").into_response()) })
+        }
+
+        fn accepts_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
+            Box::pin(async { true })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_candidate_that_has_missed_its_removal_waits_too() {
+        let mut network = Network::new(Arc::new(Peers::with_transport(Arc::new(RejectingPeer))));
+        let mut client = network.new_client(2, &Member::default()).await;
+        client.vote(VoteRequest::new(Vote::new(2, 1), None), RPCOption::new(Duration::ZERO)).await.expect_err("is rejected");
+        assert_within(&ElectionTimeout::new(300..500, network.vote_requests), 0, 1200..2000);
     }
 
     /// Starts member 1 with a vote for `leader`, and with one membership entry for each list of voters.

@@ -18,6 +18,7 @@ use futures_util::{
     future::BoxFuture,
     stream::{BoxStream, FuturesUnordered},
 };
+use http::StatusCode;
 use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable},
@@ -130,9 +131,13 @@ impl PeerClient {
 
     async fn call<Q: Serialize, A: DeserializeOwned>(&self, path: &str, message: &Q, timeout: Duration) -> Result<A, RPCError<TypeConfig>> {
         let addr = self.network.peers.current_addr(self.target, &self.addr);
-        let path = path_to(path, self.target);
-        let call = self.network.peers.call::<_, Result<A, RaftError<TypeConfig>>>(&addr, &path, message);
-        match tokio::time::timeout(timeout, call).await.map_err(|elapsed| NetworkError::new(&elapsed))? {
+        let target_path = path_to(path, self.target);
+        let call = self.network.peers.call::<_, Result<A, RaftError<TypeConfig>>>(&addr, &target_path, message);
+        let response = tokio::time::timeout(timeout, call).await.map_err(|elapsed| NetworkError::new(&elapsed))?;
+        if path == paths::RAFT_VOTE && matches!(response, Err(RpcError::Status { status: StatusCode::FORBIDDEN, .. })) {
+            self.network.vote_requests.record_removal();
+        }
+        match response {
             Ok(response) => Ok(response.map_err(|stopped| Unreachable::new(&stopped))?),
             Err(error) if must_back_off(&error) => Err(Unreachable::new(&error).into()),
             Err(error) => Err(NetworkError::new(&error).into()),
@@ -187,7 +192,6 @@ fn require_possible<A: ResponseVote>(sent: &Vote, response: A) -> Result<A, Unre
 /// Whether the peer is unreachable, has another Raft id, rejects this member, is starting, or has a full disk. Other errors, such as a
 /// broken connection, are retried at once.
 fn must_back_off(error: &RpcError) -> bool {
-    use http::StatusCode;
     const WAIT: [StatusCode; 4] =
         [StatusCode::GONE, StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE, StatusCode::INSUFFICIENT_STORAGE];
     error.is_unreachable() || matches!(error, RpcError::Status { status, .. } if WAIT.contains(status))
