@@ -55,6 +55,9 @@ require_group() {
 	emulator)
 		require qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs
 		;;
+	arm64)
+		require qemu-aarch64-static:qemu-user-static /usr/aarch64-linux-gnu/lib/libc.so.6:libc6-arm64-cross
+		;;
 	fuzz)
 		require g++
 		;;

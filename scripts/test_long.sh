@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds compose traefik chaos data backups upgrades acme containerd wireguard packages guests"
+all_parts="test seeds compose traefik chaos data backups upgrades acme containerd wireguard packages guests arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 # The options of a partial run must not weaken this one.
 unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
@@ -82,6 +82,12 @@ run_packages() {
 # On an emulated CPU, the managers of a test build are too slow to keep their leader.
 run_guests() {
 	sh scripts/setup.sh systemd emulator && sh scripts/fetch.sh newest-docker && ensure_packages && sh tests/system/guests.sh
+}
+
+run_arm64() {
+	sh scripts/setup.sh arm64 && { [ "${PACKAGES:-}" ] || sh scripts/packages.sh arm64; } && rm -rf "$target/arm64" &&
+		dpkg-deb --extract "${PACKAGES:-target/packages}"/swarm_*_arm64.deb "$target/arm64" &&
+		run_checks "SWARM_ARM64_DIR=$target/arm64/usr/bin" arm64:
 }
 
 ensure_packages() {

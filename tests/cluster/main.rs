@@ -88,6 +88,7 @@ fn list_scenarios() -> Vec<Scenario> {
         compatibility::clients::scenarios,
         services::secrets_and_configs::scenarios,
         services::stacks::scenarios,
+        operations::arm64::scenarios,
         operations::golden::scenarios,
     ];
     scenarios.into_iter().flat_map(|of_module| of_module()).collect()

@@ -1,5 +1,6 @@
 //! What an operator does: backup, recovery, upgrade and diagnosis.
 
+pub(crate) mod arm64;
 pub(crate) mod backup;
 pub(crate) mod demo;
 pub(crate) mod doctor;
