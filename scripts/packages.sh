@@ -28,16 +28,20 @@ install_tool() {
 		--config profile.dev.package.zstd-sys.opt-level=2
 }
 
-# usage: build_target TRIPLE[.GLIBC] CARGO_ARGUMENT... Sets $bin_dir.
-build_target() {
-	bin_dir=${SWARM_BIN_DIR:-$target/${1%%.*}/dist}
-	[ ! "${SWARM_BIN_DIR:-}" ] || return 0
-	# Zig links against any version of glibc. Unlike a static musl build, this keeps the host's name resolution and glibc's allocator.
+# Zig links against any version of glibc. Unlike a static musl build, this keeps the host's name resolution and glibc's allocator.
+install_zig() {
 	if [ ! -x "$tools/bin/cargo-zigbuild" ]; then
 		echo "packages: installing Zig into $tools"
 		/usr/bin/python3 -m venv "$tools"
 		"$tools/bin/pip" install --quiet ziglang==0.14.1 cargo-zigbuild==0.20.1
 	fi
+}
+
+# usage: build_target TRIPLE[.GLIBC] CARGO_ARGUMENT... Sets $bin_dir.
+build_target() {
+	bin_dir=${SWARM_BIN_DIR:-$target/${1%%.*}/dist}
+	[ ! "${SWARM_BIN_DIR:-}" ] || return 0
+	install_zig
 	[ -d "$(rustc --print target-libdir --target "${1%%.*}")" ] || rustup target add "${1%%.*}" ||
 		fail "install Rust's standard library for ${1%%.*}"
 	cargo zigbuild --locked --profile dist --target "$@"
@@ -55,12 +59,12 @@ install_linux_files() {
 	install -D -m 644 packaging/needrestart.conf "$root/etc/needrestart/conf.d/swarm.conf"
 	"$native_cli" man "$root/usr/share/man/man1"
 	gzip -9n "$root"/usr/share/man/man1/*
-	complete() { "$native_cli" completion "$1" | install -D -m 644 /dev/stdin "$root/usr/share/$2"; }
-	complete bash bash-completion/completions/swarm
-	complete fish fish/vendor_completions.d/swarm.fish
+	add_completion() { "$native_cli" completion "$1" | install -D -m 644 /dev/stdin "$root/usr/share/$2"; }
+	add_completion bash bash-completion/completions/swarm
+	add_completion fish fish/vendor_completions.d/swarm.fish
 	# Debian's zsh searches the first directory, and Fedora's the second.
-	complete zsh zsh/vendor-completions/_swarm
-	complete zsh zsh/site-functions/_swarm
+	add_completion zsh zsh/vendor-completions/_swarm
+	add_completion zsh zsh/site-functions/_swarm
 }
 
 # usage: write_archive PLATFORM. Consumes $root.
@@ -95,7 +99,20 @@ pack_linux() {
 	write_archive "linux-$2"
 }
 
+# The linker of Zig 0.14 fails on this program. Rust's own takes Zig's list of the system's symbols instead of Apple's SDK.
+select_macos_linker() {
+	install_zig
+	# Rust names all four libraries, and the program uses only symbols of the first.
+	for library in System c m iconv; do
+		install -D -m 644 "$tools"/lib/python*/site-packages/ziglang/lib/libc/darwin/libSystem.tbd "$tools/macos/lib$library.tbd"
+	done
+	export CARGO_TARGET_AARCH64_APPLE_DARWIN_LINKER=rust-lld CARGO_TARGET_AARCH64_APPLE_DARWIN_RUSTFLAGS="-Lnative=$tools/macos"
+	# Zig compiles the C sources for this version.
+	export MACOSX_DEPLOYMENT_TARGET=13.0
+}
+
 pack_macos() {
+	[ "${SWARM_BIN_DIR:-}" ] || select_macos_linker
 	build_target aarch64-apple-darwin --package swarm-cli
 	install -D -t "$root" "$bin_dir/swarm"
 	install -m 644 LICENSE "$root/"
