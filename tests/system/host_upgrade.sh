@@ -1,8 +1,8 @@
 #!/bin/sh
-# Takes a swarm of an earlier release through `swarm host upgrade` under traffic, and then restores its backup. Three managers and a worker
-# run under a real systemd. usage: host_upgrade.sh OLD_PROGRAMS NEW_PROGRAMS
+# Takes a swarm of an earlier release through `swarm host upgrade` under traffic, partly back and forth again, and then restores its
+# backup. Three managers and a worker run under a real systemd. usage: host_upgrade.sh OLD_PROGRAMS NEW_PROGRAMS
 #
-# upgrade.sh builds both directories. Needs debootstrap, systemd-container and dpkg-dev.
+# upgrade.sh builds both directories. Needs debootstrap, systemd-container, dpkg-dev and jq.
 set -eu
 cd "$(dirname "$0")/../.."
 [ "${SWARM_ISOLATED:-}" ] || exec sh scripts/isolated.sh sh tests/system/host_upgrade.sh "$@"
@@ -24,6 +24,8 @@ last_run() { swarm service runs --format '{{.Run}} {{.State}}' report | awk '/uc
 exceeds() { [ "$("$2")" -gt "$1" ]; }
 update_state_is() { [ "$(swarm service inspect --format '{{.UpdateStatus.State}}' web)" = "$1" ]; }
 as_user() { user=$1 && shift && laptop docker --context "$user" "$@"; }
+call_api() { path=$1 && shift && fetch --unix-socket "/proc/$(init_of 1)/root/run/swarm/swarm.sock" "$@" "http://localhost/$path"; }
+has_managers() { [ "$(on 3 'swarm node ls' | grep -c 'Reachable\|Leader')" = "$1" ]; }
 list_services() { swarm service ls --format '{{.ID}} {{.Name}} {{.Image}}'; }
 list_tasks() { swarm service ps --format '{{.ID}} {{.Node}} {{.DesiredState}}' web db writer blog_app | sort; }
 list_containers() {
@@ -36,6 +38,9 @@ create_swarm() {
 	laptop docker context use swarm
 	# The first start of a debug build on a busy machine can take longer than two heartbeats of 5 s.
 	swarm update --proxy=on --api=on --dispatcher-heartbeat 20s
+	# A new manager then needs a snapshot, as in a swarm that has run for a while.
+	call_api swarm | jq '.Spec | .Raft += {SnapshotInterval: 20, LogEntriesForSlowFollowers: 10}' |
+		call_api "swarm/update?version=$(call_api swarm | jq .Version.Index)" --json @-
 	for version in 1 2; do
 		on 1 "mkdir -p /www && echo $version >/www/index.html && tar -cC / busybox www |
 			docker import --change 'CMD [\"/busybox\", \"httpd\", \"-f\", \"-h\", \"/www\"]' - web:$version"
@@ -80,27 +85,55 @@ check_application() {
 }
 
 send_requests() {
-	until [ -e "$work/upgraded" ] || ! init_of 1 >/dev/null; do
+	while [ -e "$work/sending" ] && init_of 1 >/dev/null; do
 		fetch_from_all || echo "through h$each at $(date +%T)" >&2
 		sleep 0.2
 	done >"$work/responses" 2>"$work/failures"
 }
 
-check_upgrade() {
+# usage: under_traffic COMMAND... Checks that the command does not disturb the application.
+under_traffic() {
 	tasks=$(list_tasks)
 	containers=$(list_containers)
+	same "eight containers run" "$(echo "$containers" | grep -c ' running ')" 8
+	touch "$work/sending"
 	send_requests &
 	client=$!
-	programs=$new_programs
-	host upgrade
-	expect "no replaced program runs" on_all '! ls -l /proc/[0-9]*/exe 2>/dev/null | grep "/usr/bin/swarm.* (deleted)"'
+	"$@"
 	check_application
-	touch "$work/upgraded"
+	rm "$work/sending"
 	wait "$client"
-	same "all hosts have the new version" "$(on_all 'swarm --version' | uniq)" "$(swarm --version)"
 	same "$(wc -l <"$work/responses") requests succeed, and none fails" "$(cat "$work/failures")" ''
 	same "no task is replaced" "$(list_tasks)" "$tasks"
 	same "no container restarts" "$(list_containers)" "$containers"
+}
+
+upgrade_hosts() {
+	programs=$new_programs
+	host upgrade
+	same "all hosts have the new version" "$(on_all 'swarm --version' | uniq)" "$(swarm --version)"
+	expect "no replaced program runs" on_all '! ls -l /proc/[0-9]*/exe 2>/dev/null | grep "/usr/bin/swarm.* (deleted)"'
+	expect "the doctor finds no error" on 1 'swarm doctor | tee /dev/stderr | grep "errors: 0"'
+}
+
+# usage: rejoin_manager NUMBER WHAT
+rejoin_manager() {
+	on 3 "swarm node demote h$1"
+	expect "h$1 is a worker" on "$1" '! systemctl is-active swarm-manager && [ ! -e /var/lib/swarm/manager ]'
+	on "$1" ': >/var/lib/swarm/manager.log'
+	on 3 "swarm node promote h$1"
+	expect "$2" on "$1" 'grep "installed a snapshot from the leader" /var/lib/swarm/manager.log'
+	expect "h$1 is a manager again" has_managers 3
+}
+
+# The two other managers have the same release whenever one rejoins, so that release leads.
+mix_releases() {
+	programs=$old_programs
+	host upgrade --allow-downgrade h2 h4
+	rejoin_manager 2 "an old manager gets the snapshot of a new leader"
+	host upgrade --allow-downgrade h3
+	rejoin_manager 1 "a new manager gets the snapshot of an old leader"
+	upgrade_hosts
 }
 
 check_changes_after_upgrade() {
@@ -112,6 +145,12 @@ check_changes_after_upgrade() {
 	swarm service rm writer
 	swarm service update --quiet --force --constraint-rm node.hostname==h4 db
 	expect "the next task of the database returns to its volume" query 'select 1'
+	check_rows
+	swarm backup enable file:///var/backups/volumes --key-file "$work/backup.key"
+	swarm backup run --quiet rows || fail "the upgraded hosts do not save a volume"
+}
+
+check_rows() {
 	same "all $(wc -l <"$work/committed") committed rows exist" "$(query 'select id from entries' | sort | comm -13 - "$work/committed")" ''
 }
 
@@ -121,11 +160,16 @@ save_backup() {
 }
 
 check_restore() {
+	lost_nodes=$(swarm node ls --quiet --filter role=manager | xargs)
 	for number in 3 2 1; do on "$number" 'swarm leave --force'; done
 	on 1 'swarm restore --passphrase-file /passphrase --advertise-addr 192.0.2.1 /backup'
+	on 1 "swarm node rm --force $lost_nodes"
 	same "the backup of the old release has all services" "$(list_services)" "$services"
 	expect "the restored route serves the old version under its certificate" serves 1
-	expect "the restored database has its rows" query 'select 1 / count(*) from entries'
+	expect "the restored writer commits" exceeds 0 count_commits
+	check_rows
+	swarm user resume ci board
+	same "the restored deployer keeps its credential" "$(as_user ci service ls --format '{{.Name}}')" blog_app
 }
 
 programs=$old_programs
@@ -135,6 +179,7 @@ start_services
 create_users
 check_application
 save_backup
-check_upgrade
+under_traffic upgrade_hosts
+under_traffic mix_releases
 check_changes_after_upgrade
 check_restore
