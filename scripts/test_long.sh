@@ -23,14 +23,14 @@ run_compose() {
 	prefix=$target/tools/compose-5.5.1-docker-29.5.2-traefik-3.7
 	[ -x "$prefix/bin/docker-compose" ] ||
 		micromamba create -q -y -p "$prefix" -c conda-forge docker-compose=5.5.1 docker-cli=29.5.2 traefik=3.7 || return
-	SWARM_COMPOSE_TOOLS=$prefix/bin cargo test --locked -p swarm-compose --test differential -- --ignored --nocapture &&
+	SWARM_COMPOSE_TOOLS=$prefix/bin run_ignored_tests crates/compose differential &&
 		sh scripts/fetch.sh newest-docker && run_checks "SWARM_COMPOSE_TOOLS=$prefix/bin" "compose application:"
 }
 
 run_traefik() {
 	prefix=$target/tools/traefik-3.7.1-oauth2-proxy-7.15.1
 	[ -x "$prefix/bin/traefik" ] || micromamba create -q -y -p "$prefix" -c conda-forge traefik=3.7.1 oauth2-proxy=7.15.1 || return
-	PATH=$prefix/bin:$PATH cargo test --locked -p swarm-proxy --test proxy -- --ignored --nocapture traefik::generated traefik::login
+	PATH=$prefix/bin:$PATH run_ignored_tests crates/proxy proxy traefik::generated traefik::login
 }
 
 run_chaos() {

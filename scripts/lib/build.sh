@@ -12,6 +12,17 @@ build_programs() {
 	cargo build --profile test --workspace --locked --bins --test stack "$@"
 }
 
+# usage: build_test CRATE_DIRECTORY NAME. Builds an integration test, and prints its path.
+build_test() {
+	messages=$(build_programs --test "$2" --message-format json-render-diagnostics) || return
+	printf '%s\n' "$messages" | sed -n "s,.*/$1/tests/$2/main.rs\".*\"executable\":\"\([^\"]*\)\".*,\1,p" | grep .
+}
+
+# usage: run_ignored_tests CRATE_DIRECTORY NAME [FILTER]... `cargo test --package` would compile all crates again with other features.
+run_ignored_tests() (
+	program=$(build_test "$1" "$2") && cd "$1" && shift 2 && "$program" --ignored --nocapture "$@"
+)
+
 # Builds with an optimized manager and simulation into $optimized. The programs are copied, because the next build restores the others.
 optimized=$target/optimized
 build_optimized() {

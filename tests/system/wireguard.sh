@@ -9,8 +9,7 @@ cd "$(dirname "$0")/../.."
 sh scripts/setup.sh hosts emulator
 PATH=$PATH:/usr/sbin
 
-program=$(build_programs --test it --message-format json-render-diagnostics | sed -n '/crates\/dataplane#/s/.*"executable":"\([^"]*\)".*/\1/p')
-[ -x "$program" ]
+program=$(build_test crates/dataplane it)
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
