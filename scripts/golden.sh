@@ -13,7 +13,8 @@ if [ -e "$destination" ]; then
 fi
 [ "${SWARM_ISOLATED:-}" = yes ] || exec sh scripts/isolated.sh sh scripts/golden.sh "$@"
 
-bin=${SWARM_BIN_DIR:-$PWD/target/debug}
+bin=$(realpath "${SWARM_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}")
+export SWARM_BIN_DIR="$bin"
 scratch=$(mktemp -d)
 hosts=
 # `testbed down` would remove other testbeds too.
@@ -30,7 +31,7 @@ on_worker() { DOCKER_HOST=unix://$hosts/h2/run/swarm.sock "$@"; }
 get() { curl --silent --fail --noproxy '*' --unix-socket "$hosts/h1/swarm/manager.sock" "http://manager/$1" | jq --sort-keys .; }
 list_extensions() {
 	for path in users stacks/shop stacks/shop/history stacks/shop/deployment stacks/shop/source secret-versions config-versions \
-		services/web/history services/nightly/runs volume-uses volume-moves; do
+		services/web/history services/nightly/runs volume-uses volume-moves registries; do
 		get "swarm/$path" | jq --arg path "/swarm/$path" '{($path): .}'
 	done | jq --slurp add
 }
@@ -46,7 +47,7 @@ has_tasks() { get tasks | jq --exit-status "map(select(.Status.State == \"$2\"))
 has_snapshot() { ls "$hosts/h1/swarm/manager/snapshots" | grep -v tmp; }
 is_updated() { get services/web | jq --exit-status '.UpdateStatus.State == "completed"'; }
 wait_until() {
-	for _ in $(seq 60); do
+	for _ in $(seq 180); do
 		if "$@" >/dev/null; then return; fi
 		sleep 1
 	done
@@ -83,13 +84,18 @@ wait_until has_tasks 2 running
 wait_until has_tasks 1 complete
 
 # The snapshot needs an object of each kind.
-swarm update --api=on --proxy=on --host-access=on
+swarm update --api=on --proxy=on --host-access=on --encrypt=on
 swarm user create ci --role deployer --stack shop --output "$scratch/ci.tar"
 swarm stack grant shop --image swarm-test/sleep --host shop.localhost --port 8090-8099 --bind /srv/shop:ro
 swarm stack quota shop --replicas 20 --memory 8G --default-memory 64M
 swarm ui --user ci >/dev/null
 # Nothing listens there, so the log of alerts gets a failure.
 swarm alert add watcher http://127.0.0.1:9/ --heartbeat
+swarm alert silence web --for 3d
+echo password | swarm registry login --stack shop --username shop --password-stdin 127.0.0.1:9
+CF_DNS_API_TOKEN=token swarm route zone set --provider cloudflare example.com
+echo 'http: {middlewares: {small: {buffering: {maxRequestBodyBytes: 1000}}}, serversTransports: {named: {serverName: shop}}}' >"$scratch/dynamic.yml"
+swarm route import --yes "$scratch/dynamic.yml" -- --entrypoints.public.address=:443 --entrypoints.public.http.tls
 cat >"$scratch/shop.yml" <<'END'
 services:
   migrate:
@@ -133,7 +139,8 @@ get swarm | jq '.Spec | .TaskDefaults.LogDriver = {Name: "json-file", Options: {
 		"http://localhost/swarm/update?version=$(get swarm | jq .Version.Index)"
 
 swarm backup enable "file://$scratch/backups" --key-file "$scratch/backup.key"
-swarm backup run --quiet state
+swarm backup run --quiet state rows
+swarm volume restore --as restored rows
 swarm backup disable
 
 # A restart moves the entries from the journal into the database. This PID namespace has only one manager.
