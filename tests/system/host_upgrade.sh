@@ -17,7 +17,7 @@ fetch() { laptop curl --fail --silent --show-error --max-time 20 "$@"; }
 fetch_route() { fetch --cacert "$work/routes.pem" --resolve "shop.example.com:443:192.0.2.$1" https://shop.example.com; }
 fetch_from_all() { for each in $numbers; do fetch_route "$each" && fetch "http://192.0.2.$each:8080" || return; done; }
 serves() { fetch_route 1 | grep -x "$1"; }
-query() { on 4 "docker exec \$(docker ps --quiet --filter name=db.1) psql -qAtc '$1'"; }
+query() { on 4 "docker exec \$(docker ps --quiet --filter name=db.1[.]) psql -qAtc '$1'"; }
 read_writer_log() { on 1 'docker logs $(docker ps --quiet --filter name=writer.1)'; }
 count_commits() { read_writer_log | wc -l; }
 last_run() { swarm service runs --format '{{.Run}} {{.State}}' report | awk '/ucceeded/ && $1 > last { last = $1 } END { print +last }'; }
@@ -29,7 +29,7 @@ has_managers() { [ "$(on 3 'swarm node ls' | grep -c 'Reachable\|Leader')" = "$1
 list_services() { swarm service ls --format '{{.ID}} {{.Name}} {{.Image}}'; }
 list_tasks() { swarm service ps --format '{{.ID}} {{.Node}} {{.DesiredState}}' web db writer blog_app | sort; }
 list_containers() {
-	on_all 'docker ps --all --quiet --filter name=web --filter name=db --filter name=writer --filter name=blog |
+	on_all 'docker ps --all --quiet --filter "name=(web|db|writer|blog_app)[.]" |
 		xargs -r docker inspect --format "{{.Name}} {{.State.Status}} {{.State.StartedAt}}"' | sort
 }
 

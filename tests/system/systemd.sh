@@ -70,7 +70,7 @@ check_volume_backup() {
 	inside docker --host unix:///run/swarm/swarm.sock exec db.1 /busybox touch /proceed
 	inside sh -c 'swarm backup run && swarm backup verify && swarm backup disable && swarm service rm db' >/dev/null ||
 		fail "the manager does not save to a directory that was mounted after its start"
-	expect "the task of the backup is gone" inside sh -c '! docker ps --all | grep db.1'
+	expect "the task of the backup is gone" inside sh -c '! docker ps --all | grep -F db.1'
 }
 
 # usage: check_upgrades COUNT COMMAND...
