@@ -19,6 +19,7 @@ use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::{IssueResponse, paths};
 use swarm_testkit::FaultInjector;
 use swarm_types::NodeId;
+use tempfile::NamedTempFile;
 
 /// The deadline for every wait, generous enough for a busy machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(240);
@@ -33,6 +34,8 @@ pub(crate) struct Manager {
     /// Takes effect at the next start.
     pub(crate) faults: Option<FaultInjector>,
     args: Vec<String>,
+    /// Not in `dir`, whose disk may be full or lose power.
+    log: NamedTempFile,
     child: Option<Child>,
 }
 
@@ -69,7 +72,7 @@ impl Manager {
         ];
         args.extend(begin);
         args.extend(extra.iter().map(ToString::to_string));
-        Self { dir, addr, faults: None, args, child: None }
+        Self { dir, addr, faults: None, args, log: NamedTempFile::new().unwrap(), child: None }
     }
 
     /// The state directory.
@@ -104,7 +107,7 @@ impl Manager {
 
     fn start_by(&mut self, mut command: Command) {
         assert!(self.child.is_none(), "it runs already");
-        let log = File::options().create(true).append(true).open(self.dir.join("manager.log")).unwrap();
+        let log = File::options().append(true).open(&self.log).unwrap();
         command.envs(self.faults.iter().flat_map(FaultInjector::env));
         command.args(&self.args).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         self.child = Some(command.spawn().unwrap());
@@ -150,7 +153,7 @@ impl Manager {
 
     /// The output of all runs.
     pub(crate) fn printed(&self) -> String {
-        fs::read_to_string(self.dir.join("manager.log")).unwrap_or_default()
+        fs::read_to_string(&self.log).unwrap_or_default()
     }
 
     /// The current and the peak resident bytes.
