@@ -67,7 +67,8 @@ impl Results {
         lines.extend(skips.iter().map(|(reason, count)| format!("SKIPPED {count}x: {}", reason.trim())));
         for (name, texts) in &failures {
             lines.push(format!("FAILED {}x: {name}\n    make {make_target} ONLY='{}'", texts.len(), name.replace('\'', "'\\''")));
-            let start = texts[0].lines().filter(|line| !line.trim().is_empty()).take(FAILURE_LINES);
+            let cause = texts[0].find("panicked at ").map_or(texts[0].as_str(), |at| &texts[0][at..]);
+            let start = cause.lines().filter(|line| !line.trim().is_empty()).take(FAILURE_LINES);
             lines.extend(start.map(|line| format!("    | {line:.FAILURE_LINE_CHARS$}")));
         }
         let has_passed = failed == 0 && (skipped == 0 || allow_skips);
@@ -102,5 +103,11 @@ mod tests {
         let failed = summarize(&[Outcome::Passed, Outcome::Failed("\nthe cause".into())], true);
         assert!(!failed.has_passed && failed.text.contains("| the cause\n"), "{}", failed.text);
         assert!(!summarize(&[], true).has_passed);
+    }
+
+    #[test]
+    fn the_summary_shows_a_panic_after_long_output() {
+        let output = "progress\n".repeat(FAILURE_LINES) + "thread 'test' panicked at a.rs:1:1:\nthe cause";
+        assert!(summarize(&[Outcome::Failed(output)], false).text.contains("| the cause\n"));
     }
 }
