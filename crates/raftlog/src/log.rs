@@ -34,6 +34,7 @@ pub struct RaftLog<C: LogTypes> {
     sync_time: SyncTime,
     /// The sequence number of the last queued append.
     appends: u64,
+    /// The sequence number of the last durable append.
     written: Arc<AtomicU64>,
     /// Has one permit for each of [`UNSYNCED_BYTES_MAX`].
     unsynced: Arc<Semaphore>,

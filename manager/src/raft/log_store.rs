@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - The log is purged only up to the newest snapshot file. openraft treats the in-memory state as a snapshot, but a restart loses it.
-//! - A vote costs one sync. Its committed flag is synced with the next write.
+//! - A vote costs one sync. Its committed flag is synced with the next write, unless earlier entries still wait for the disk.
 
 use super::{Entry, TypeConfig};
 use openraft::{

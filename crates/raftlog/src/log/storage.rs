@@ -124,7 +124,12 @@ where
     C::Entry: Clone,
 {
     /// Stores a vote with the next sync, before all later writes. After a crash the previous vote may be read back.
+    ///
+    /// Syncs at once if entries wait for the disk, because openraft acknowledges all earlier entries when a vote is saved.
     pub async fn save_vote_with_next_sync(&mut self, vote: &Vote) -> io::Result<()> {
+        if self.written.load(Ordering::Acquire) < self.appends {
+            return self.save_vote(vote).await;
+        }
         self.write_with_next_sync(MetaKey::Vote, vote).await.map_err(|error| io_error(&error))?;
         *self.reader.shared.vote() = Some(*vote);
         Ok(())

@@ -255,3 +255,16 @@ async fn appends_wait_when_a_mebibyte_is_not_synced() {
     append(&mut log, entries(2)).await;
     assert_eq!(bounds(&mut log).await, "0..=2");
 }
+
+#[tokio::test]
+async fn a_vote_never_overtakes_unsynced_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let keys = Keys::open(dir.path(), None).unwrap();
+    let backend = Box::new(SledBackend::open(&dir.path().join("log")).unwrap());
+    // The writer runs only while this test waits.
+    let mut log = Log::open_in_place(backend, &keys, || std::time::Duration::ZERO).unwrap();
+    log.append(small_entries(1, 0..1), IOFlushed::noop()).await.unwrap();
+    assert!(log.save_vote_with_next_sync(&Vote::new_committed(2, 2)).now_or_never().is_none());
+    append(&mut log, small_entries(2, 1..2)).await;
+    assert!(log.save_vote_with_next_sync(&Vote::new_committed(3, 2)).now_or_never().is_some());
+}
