@@ -155,6 +155,7 @@ fn build_config(tuning: &Tuning) -> Result<Config, OpenError> {
         // The log then keeps at most twice this many entries before the snapshot.
         purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
         max_payload_entries: 64,
+        allow_log_reversion: Some(tuning.allows_log_reversion),
         replication_lag_threshold: CATCH_UP_LAG_MAX,
         // The `election` module has its own timer and its own lease, so these must never take effect.
         enable_elect: false,

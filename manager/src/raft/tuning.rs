@@ -26,6 +26,9 @@ pub struct Tuning {
     pub entries_for_slow_followers: u64,
     /// Limits the bytes of those entries. Slower followers receive the snapshot.
     pub bytes_for_slow_followers: u64,
+    /// Whether the leader resends acknowledged entries that a follower has lost, as after the rollback of a virtual machine. Otherwise a
+    /// debug build panics, and a release build repeats one rejected request without a delay.
+    pub allows_log_reversion: bool,
 }
 
 impl Default for Tuning {
@@ -38,6 +41,7 @@ impl Default for Tuning {
             snapshot_interval_changes: 100_000,
             entries_for_slow_followers: 0,
             bytes_for_slow_followers: 32 << 20,
+            allows_log_reversion: true,
         }
     }
 }

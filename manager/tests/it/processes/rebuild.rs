@@ -252,3 +252,28 @@ async fn a_single_manager_reports_a_damaged_state_and_changes_nothing() {
     manager.ready();
     assert_eq!(manager.configs(), [("c".to_owned(), 7)]);
 }
+
+#[tokio::test]
+#[ignore = "needs an optimized build"]
+async fn a_follower_catches_up_after_a_rollback_of_its_whole_disk() {
+    let mut world = World::start(3, &[]).await;
+    let leader = world.leader();
+    world.managers.swap(0, leader);
+    let [leader, follower, _] = &mut world.managers[..] else { unreachable!() };
+    let earlier = follower.dir.join("earlier");
+    follower.kill();
+    copy_dir(&follower.state(), &earlier);
+    follower.start();
+    follower.ready();
+    leader.write("later", b"content");
+    assert_eq!(follower.configs().len(), 1);
+
+    follower.kill();
+    fs::remove_dir_all(follower.state()).unwrap();
+    fs::rename(earlier, follower.state()).unwrap();
+    follower.start();
+    leader.write("latest", b"content");
+    follower.ready();
+    assert_eq!(follower.configs().len(), 2);
+    assert!(leader.is_running(), "{}", leader.printed());
+}

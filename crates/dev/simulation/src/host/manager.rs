@@ -149,6 +149,8 @@ fn raft_tuning() -> Tuning {
         snapshot_interval_bytes: 40_000,
         entries_for_slow_followers: 20,
         bytes_for_slow_followers: 10_000,
+        // No simulated disk rolls back, so a lost entry was acknowledged too early.
+        allows_log_reversion: false,
         ..Tuning::default()
     }
 }
