@@ -119,7 +119,10 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
     let mut roles = node.roles.clone();
     let mut may_campaign = node.may_campaign.subscribe();
     while may_campaign.wait_for(|may_campaign| *may_campaign).await.is_ok() {
-        roles.mark_unchanged();
+        // openraft logs an error for a request after its shutdown.
+        if roles.has_changed().is_err() || roles.borrow_and_update().state == ServerState::Shutdown {
+            return;
+        }
         let observed = node.raft.with_raft_state(move |state| {
             let memberships = [state.membership_state.effective(), state.membership_state.committed()];
             let is_voter = memberships.iter().any(|membership| membership.voter_ids().any(|id| id == raft_id));

@@ -23,7 +23,10 @@ use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
-    raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
+    raft::{
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+        VoteResponse,
+    },
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
@@ -247,6 +250,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 Err(error) => Err(StreamingError::Network(NetworkError::new(&error))),
             },
         }
+    }
+
+    /// A demoted leader asks for this. Release 0.1.0 has no such message, so the followers elect its successor after their timeout.
+    async fn transfer_leader(
+        &mut self,
+        _request: TransferLeaderRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        Ok(Ok(()))
     }
 
     fn backoff(&self) -> Option<Backoff> {
