@@ -8,7 +8,7 @@ use crate::output::{print_line, warn};
 use crate::query::escape;
 use crate::render::canary::read_canary;
 use crate::service::flags::WaitFlags;
-use crate::service::progress::{WaitGoal, read_obstacles, wait_for_all};
+use crate::service::progress::{WaitGoal, is_updating, read_obstacles, wait_for_all};
 use crate::wait::{outlast_outage, poll, require};
 use std::time::Duration;
 use swarm_types::{PIN_LABEL, PayloadObject, PayloadSpec, Service, Timestamp, UpdateState};
@@ -59,7 +59,8 @@ pub(super) async fn run(kind: PayloadKind, args: &UpdateArgs, invocation: &Invoc
             // Without the manager's judgement, an unchanged version may never arrive.
             let is_final =
                 has_rejected(name, &id, cli).await?.unwrap_or(after == before) || is_rolled_back_since(&service, stored.updated_at);
-            require(is_final, format!("service {name} does not have version {after} yet"))?;
+            let reason = if is_updating(&service) { ", because its previous update is still in progress" } else { "" };
+            require(is_final, format!("service {name} does not have version {after} yet{reason}"))?;
         }
         Ok(())
     })

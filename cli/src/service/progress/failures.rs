@@ -65,7 +65,7 @@ impl FailureCounter {
     }
 }
 
-pub(super) fn is_updating(service: &Service) -> bool {
+pub(crate) fn is_updating(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted))
 }
 

@@ -15,6 +15,7 @@ mod slots;
 mod tracker;
 mod wait;
 
+pub(crate) use failures::is_updating;
 pub(crate) use message::ProgressMessage;
 pub(crate) use moved_slots::{Slots, wait_for_slots};
 pub(crate) use obstacles::read_obstacles;

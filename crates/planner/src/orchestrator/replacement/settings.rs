@@ -38,10 +38,13 @@ impl UpdateSettings {
         let config = config.unwrap_or_default();
         let delay = duration(Some(config.delay)).unwrap_or_default();
         let container = spec.task_template.container_spec.as_ref();
-        let health = health_check_duration(container.and_then(|c| c.healthcheck.as_ref()));
+        let health = container.and_then(|c| c.healthcheck.as_ref()).filter(|h| h.test.first().is_none_or(|word| word != "NONE"));
+        let detection_time = health.map_or(Duration::ZERO, failure_detection_time);
+        // The first passed check ends the start period, and only then the task runs and its monitor period begins.
+        let start_time = duration(health.map(|h| h.start_period)).unwrap_or_default().saturating_add(detection_time);
         // The docker CLI sends the default as soon as any update flag is set, so the default value counts as unset.
         let chosen = duration(config.monitor).filter(|m| !m.is_zero() && *m != UPDATE_MONITOR);
-        let monitor = chosen.unwrap_or_else(|| UPDATE_MONITOR.max(health));
+        let monitor = chosen.unwrap_or_else(|| UPDATE_MONITOR.max(detection_time));
         let grace = duration(container.and_then(|c| c.stop_grace_period)).unwrap_or(STOP_GRACE);
         Self {
             parallelism: if parallelism == 0 { usize::MAX } else { usize::try_from(parallelism).unwrap_or(usize::MAX) },
@@ -52,7 +55,7 @@ impl UpdateSettings {
             max_failure_ratio: config.max_failure_ratio,
             start_first: config.order == Some(UpdateOrder::StartFirst),
             // The old task may take two periods: one for its open requests, and one after its stop signal.
-            progress_timeout: PROGRESS_DEADLINE.max(grace.saturating_mul(2)).saturating_add(health).saturating_add(grace),
+            progress_timeout: PROGRESS_DEADLINE.max(grace.saturating_mul(2)).saturating_add(start_time).saturating_add(grace),
         }
     }
 
@@ -87,14 +90,13 @@ pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
     is_singleton && spec.update_config.is_some() && !UpdateSettings::of(service).start_first
 }
 
-/// Returns the longest time that the spec's health check needs to declare a container unhealthy. The planner does not know the health check
+/// Returns the time that the spec's health check needs to declare a healthy container unhealthy. The planner does not know the health check
 /// of the image.
-fn health_check_duration(health: Option<&HealthConfig>) -> Duration {
-    let Some(health) = health.filter(|h| h.test.first().is_none_or(|word| word != "NONE")) else { return Duration::ZERO };
+fn failure_detection_time(health: &HealthConfig) -> Duration {
     let or = |span, default| duration(Some(span)).filter(|s| !s.is_zero()).unwrap_or(default);
     let retries = u32::try_from(health.retries).ok().filter(|n| *n > 0).unwrap_or(HEALTH_RETRIES);
     let rounds = or(health.interval, HEALTH_INTERVAL).saturating_mul(retries);
-    or(health.start_period, Duration::ZERO).saturating_add(rounds).saturating_add(or(health.timeout, HEALTH_TIMEOUT))
+    rounds.saturating_add(or(health.timeout, HEALTH_TIMEOUT))
 }
 
 pub(crate) fn is_rolling_back(service: &Service) -> bool {

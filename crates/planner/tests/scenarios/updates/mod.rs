@@ -405,14 +405,14 @@ fn an_old_task_that_waits_for_a_stuck_one_leaves_the_update_paused() {
 }
 
 #[test]
-fn the_default_monitor_covers_the_health_check() {
+fn the_default_monitor_covers_the_health_check_without_its_start_period() {
     let mut world = World::with_nodes(1).service_with("web", 1, configure(|c| c.monitor = Some(seconds(5)))).settled();
     world.update("web", |spec| {
         let health =
             HealthConfig { interval: seconds(10), timeout: seconds(1), start_period: seconds(20), retries: 2, ..HealthConfig::default() };
         spec.task_template.container_spec.get_or_insert_default().healthcheck = Some(health);
     });
-    world.settle_for(40);
+    world.settle_for(20);
     assert_eq!(world.update_status("web"), "updating: update in progress");
     world.settle_for(2);
     assert_eq!(world.update_status("web"), "completed: update completed");
