@@ -8,6 +8,8 @@ use swarm_types::{Finding, NodeId, ServiceId, Severity, TaskId, Timestamp};
 
 /// Longer than the usual interval of a scrape. A problem that returns within this time has lasted.
 const RECURRENCE: Duration = Duration::from_secs(90);
+/// A failed update may stand for days. With the key of the tasks, its alert would hide the start and the end of an outage.
+pub(crate) const UPDATE_KEY_SUFFIX: &str = "/update";
 
 #[derive(Debug, Clone, Default, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
@@ -43,6 +45,9 @@ pub struct Problem {
     /// A task starts slowly and has no error.
     #[serde(skip)]
     pub(crate) is_slow_start: bool,
+    /// An update has failed, and all tasks work.
+    #[serde(skip)]
+    pub(crate) is_update_only: bool,
     /// The lines of the doctor, if the check has failed more than once for the object.
     #[serde(skip)]
     pub(crate) parts: Vec<Finding>,

@@ -5,7 +5,7 @@
 //! for at most another half. So the consequences of one fault share a message.
 
 use super::candidate::{Candidate, is_ready};
-use crate::Problem;
+use crate::{Problem, problem::UPDATE_KEY_SUFFIX};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::{AlertLog, Notice, OpenAlert, State};
 use swarm_types::{
@@ -187,7 +187,9 @@ impl AlertTracker {
             Some(node) => checks.has_results && is_ready(node),
             None => clock.monotonic >= wait * REDISCOVERY_WAITS || !LEADER_CHECKS.contains(&open.api.check.as_str()),
         };
-        let absent = self.log.open.iter().filter(|(key, open)| !self.candidates.contains_key(*key) && is_observable(open));
+        // A problem of the tasks includes the failed update of their service.
+        let is_listed = |key: &str| [key, key.trim_end_matches(UPDATE_KEY_SUFFIX)].iter().any(|key| self.candidates.contains_key(*key));
+        let absent = self.log.open.iter().filter(|(key, open)| !is_listed(key) && is_observable(open));
         self.absences = absent.map(|(key, _)| (key.clone(), self.absences.get(key).copied().unwrap_or(clock))).collect();
     }
 

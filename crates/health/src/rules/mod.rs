@@ -15,7 +15,7 @@ mod workloads;
 
 use crate::{
     observations::Observations,
-    problem::Problem,
+    problem::{Problem, UPDATE_KEY_SUFFIX},
     reference::{Kind, NaturalOrder},
 };
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -87,6 +87,7 @@ fn identify(state: &State, check: &str, problem: Problem) -> Problem {
     let key = match (&problem.object, problem.service) {
         // Services of several stacks may have routes for one host.
         (Some(object), Some(service)) if object.kind == Kind::Route => format!("{check}/{}/{service}", object.id),
+        (Some(object), _) if problem.is_update_only => format!("{check}/{}{UPDATE_KEY_SUFFIX}", object.id),
         (Some(object), _) => format!("{check}/{}", object.id),
         (None, _) => format!("{check}/cluster"),
     };

@@ -29,6 +29,7 @@ pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Optio
         (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
             Some(Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks })
         }
+        (None, Some(update)) if !lacks_node => Some(Problem { is_update_only: true, ..update }),
         (tasks, update) => update.or(tasks).or_else(|| lacks_node.then(|| describe_missing_node(service, inputs.now))),
     }
 }

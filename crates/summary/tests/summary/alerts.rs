@@ -119,6 +119,24 @@ fn a_healthy_deployment_drain_and_reboot_send_and_write_nothing() {
 }
 
 #[test]
+fn a_paused_update_hides_neither_an_outage_nor_its_end() {
+    let mut leader = Leader::with_nodes(1);
+    leader.world.deploy("db", "app", replicas(1));
+    leader.run(20);
+    leader.world.error = Some("task: non-zero exit (1)");
+    leader.world.deploy("db", "crash", replicas(1));
+    leader.run(10);
+    leader.world.error = None;
+    leader.run(3600);
+    leader.world.error = Some("task: non-zero exit (1)");
+    assert_eq!(leader.run(300), ["ops < Error: db runs 0 of 1 task"]);
+    leader.world.error = None;
+    assert_eq!(leader.run(3600), ["ops < Resolved: db runs 0 of 1 task"]);
+    leader.world.deploy("db", "app", replicas(1));
+    assert_eq!(leader.run(300), ["ops < Resolved: The update of db is paused"]);
+}
+
+#[test]
 fn a_dead_host_is_one_message_and_one_all_clear() {
     let mut leader = Leader::with_nodes(2);
     leader.world.deploy("db", "app", json!({"TaskTemplate": {"Placement": {"Constraints": ["node.hostname==n1"]}}}));
