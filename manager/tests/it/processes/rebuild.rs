@@ -256,7 +256,8 @@ async fn a_single_manager_reports_a_damaged_state_and_changes_nothing() {
 #[tokio::test]
 #[ignore = "needs an optimized build"]
 async fn a_follower_catches_up_after_a_rollback_of_its_whole_disk() {
-    let mut world = World::start(3, &[]).await;
+    // A new leader would not know what the follower has acknowledged.
+    let mut world = World::start(3, &["--raft-election-ms", "5000,6000"]).await;
     let leader = world.leader();
     world.managers.swap(0, leader);
     let [leader, follower, _] = &mut world.managers[..] else { unreachable!() };
@@ -275,5 +276,5 @@ async fn a_follower_catches_up_after_a_rollback_of_its_whole_disk() {
     leader.write("latest", b"content");
     follower.ready();
     assert_eq!(follower.configs().len(), 2);
-    assert!(leader.is_running(), "{}", leader.printed());
+    assert!(leader.is_running() && !leader.printed().contains("panicked"), "{}", leader.printed());
 }
