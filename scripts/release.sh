@@ -37,9 +37,17 @@ describe_sources() {
 	echo "$base" && git -C "$work" rev-parse HEAD && git -C "$work" status --porcelain --untracked-files=no
 }
 
+# Unchanged files keep their times, so Cargo compiles only what the new commit has changed.
+reset_worktree() {
+	[ -f "$work/.git" ] && git -C "$work" checkout --quiet --force --detach "$base" && git -C "$work" clean --quiet --force -d
+}
+
 start_over() (
-	rm -rf "$progress" "$work"
-	git worktree add --quiet --force --force --detach "$work" "$base"
+	rm -rf "$progress"
+	if ! reset_worktree; then
+		rm -rf "$work"
+		git worktree add --quiet --force --force --detach "$work" "$base"
+	fi
 	cd "$work"
 	sed -i "s/^version = \".*\"/version = \"$version\"/" Cargo.toml
 	sed -i "s/^  version: .*/  version: $version/" docs/reference/openapi.yaml

@@ -65,7 +65,11 @@ expect_no_release "a failed part" false "b c"
 [ ! "$(find target/releases/work -type f -newer "$scratch/resumed")" ] || fail "Cargo would build again"
 expect_no_release "a second release at the same time" "PART_B=true sh '$PWD/scripts/release.sh' 1.0.0" b
 git commit --quiet --allow-empty --message fix
+touch target/releases/work/src/main.rs
 expect_no_release "another commit" false "pack a b c"
+[ ! "$(find target/releases/work/src -type f -newer "$scratch/resumed")" ] || fail "a source is stray, or Cargo would build it again"
+echo damage >target/releases/work/.git
+expect_no_release "a damaged worktree" false "pack a b c"
 echo damage >>target/releases/progress/packages/swarm.deb
 expect_no_release "a damaged package" false "pack a b c"
 expect_no_release "an edit in the worktree" 'echo >>src/lib.rs' b
