@@ -8,6 +8,8 @@ cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
 all_parts="test seeds compose traefik chaos data backups upgrades acme containerd wireguard packages guests arm64"
 packed_programs=${SWARM_BIN_DIR:-}
+# Each commit gets other random operations. A second run repeats them, so it cannot hide a failure behind another seed.
+seed=$(git log --max-count 1 --format=%ct)
 # The options of a partial run must not weaken this one.
 unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
 
@@ -34,11 +36,11 @@ run_traefik() {
 }
 
 run_chaos() {
-	sh scripts/chaos.sh "${MINUTES:-}"
+	sh scripts/chaos.sh "${MINUTES:-}" "$seed"
 }
 
 run_data() (
-	export SWARM_DATA_SEED="${SWARM_DATA_SEED:-$(date +%s)}"
+	export SWARM_DATA_SEED="${SWARM_DATA_SEED:-$seed}"
 	run_checks "SWARM_DATA_STEPS=${SWARM_DATA_STEPS:-50}" "data: PostgreSQL"
 )
 
@@ -76,7 +78,9 @@ run_wireguard() {
 
 run_packages() {
 	sh scripts/setup.sh systemd && ensure_packages || return
-	for script in systemd firewalls hosts; do as_root sh "tests/system/$script.sh" || return; done
+	result=0
+	for script in systemd firewalls hosts; do step "packages: $script" as_root sh "tests/system/$script.sh" || result=1; done
+	return "$result"
 }
 
 # On an emulated CPU, the managers of a test build are too slow to keep their leader.

@@ -42,7 +42,7 @@ prepare_first_steps() {
 run_first_steps() {
 	# shellcheck disable=SC2016 # The backticks are Markdown.
 	sed -n '/^## First steps/,/^## Documentation/{ /^```sh/,/^```/{ /^```/!p } }' README.md |
-		sed 's/^\(.*\) # after an edit.*/sed -i s,no,yes, compose.yml; \1 || [ $? -eq 2 ]/' >"$work/first_steps.sh"
+		sed 's/^\(.*\) # after an edit.*/sed -i s,no,yes, compose.yml; \1 \&\& exit 1; [ $? -eq 2 ]/' >"$work/first_steps.sh"
 	laptop env --chdir "$work/project" sh -ex "$work/first_steps.sh" </dev/null || fail "a step of the README"
 	# The image of a deployer usually comes from a registry.
 	on 1 'swarm stack grant blog --image myimage'
