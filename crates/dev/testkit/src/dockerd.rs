@@ -49,7 +49,7 @@ impl Dockerd {
             .args(["--exec-root", "/run/docker", "--pidfile", "/run/docker.pid"])
             .args(["--host", "unix:///run/docker.sock"])
             .args(["--storage-driver", storage_driver()])
-            .args(["--cgroup-parent", &format!("/swarm-bed-{}", host.name().replace("-h", "/h"))])
+            .args(["--cgroup-parent", &format!("/{}", host.cgroup())])
             .args(["--iptables=true", "--log-level=info"])
             .args(["--default-address-pool", "base=172.30.0.0/16,size=24"])
             // Test registries serve plain HTTP on their host's address.

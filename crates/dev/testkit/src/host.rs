@@ -23,6 +23,8 @@ use crate::tools::{DockerRelease, default_docker_client, tool_dir};
 use crate::{images, wait};
 
 const INIT_SCRIPT: &str = include_str!("scripts/host_init.sh");
+/// The last process unmounts the host's file systems, which may sync a busy disk.
+const KILL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The timeout for connecting and for each read of an HTTP response.
 pub const HTTP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -267,12 +269,17 @@ impl Host {
     pub fn limit_engine_cpu(&self, percent: u32) -> Result<()> {
         let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
         let (root, quota) = if is_unified { ("/sys/fs/cgroup", "cpu.max") } else { ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us") };
-        let group = Path::new(root).join(format!("swarm-bed-{}/engine", self.name.replace("-h", "/h")));
+        let group = Path::new(root).join(self.cgroup()).join("engine");
         fs::create_dir_all(&group)?;
         // The default period is 100 ms.
         fs::write(group.join(quota), (percent * 1000).to_string())?;
         let mut engine = self.processes().into_iter().filter(|process| ["dockerd", "containerd"].contains(&process.program()));
         engine.try_for_each(|process| Ok(fs::write(group.join("cgroup.procs"), process.pid.to_string())?))
+    }
+
+    /// Returns the parent of the host's cgroups, relative to the root of a hierarchy.
+    pub(crate) fn cgroup(&self) -> String {
+        format!("swarm-bed-{}", self.name.replace("-h", "/h"))
     }
 
     /// Disconnects the host from the switch. Its peers see only silence.
@@ -316,11 +323,22 @@ impl Host {
         let mut power = power.with_context(|| format!("{} is off", self.name))?;
         // The kernel kills all processes of a PID namespace before its init process exits.
         process::send(power.init, Signal::SIGKILL)?;
-        power.child.wait()?;
+        wait::until(&format!("the end of {}", self.name), KILL_TIMEOUT, || {
+            self.thaw_containers();
+            power.child.try_wait()?.context("some processes remain")
+        })?;
         if let Some(dockerd) = power.dockerd {
             dockerd.reap();
         }
         Ok(())
+    }
+
+    /// With cgroup v1, SIGKILL ends a paused container only after a thaw.
+    fn thaw_containers(&self) {
+        for entry in fs::read_dir(Path::new("/sys/fs/cgroup/freezer").join(self.cgroup())).into_iter().flatten().flatten() {
+            // The entry may be a file, or a cgroup that is gone by now.
+            drop(fs::write(entry.path().join("freezer.state"), "THAWED"));
+        }
     }
 
     /// Simulates a power cut: all processes die, and peers see only silence. The disk is preserved.

@@ -181,6 +181,7 @@ fn dockerd_can_be_stopped_and_killed(testbed: &Testbed) -> Result<()> {
 fn a_host_can_lose_its_power(testbed: &Testbed) -> Result<()> {
     let host = testbed.host(3);
     host.docker(&["run", "-d", "--name", "one", SLEEP])?.ok()?;
+    host.docker(&["pause", "one"])?.ok()?;
     fs::write(host.run_dir().join("gone"), "")?;
     fs::write(host.dir().join("kept"), "")?;
     host.power_off()?;
@@ -193,6 +194,8 @@ fn a_host_can_lose_its_power(testbed: &Testbed) -> Result<()> {
     ensure!(state["State"]["Running"] == false, "{state}");
     host.docker(&["start", "one"])?.ok()?;
     testbed.host(1).exec("busybox", &["ping", "-c1", "-W5", "h3"])?.ok()?;
+    // The removal of the testbed must end this container too.
+    host.docker(&["pause", "one"])?.ok()?;
     Ok(())
 }
 

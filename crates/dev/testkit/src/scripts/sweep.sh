@@ -47,7 +47,11 @@ round=0
 while [ "$round" -lt 100 ]; do
 	left=$(find /sys/fs/cgroup -depth -type d \( -name "swarm-bed-$name" -o -path "*/swarm-bed-$name/*" \) 2>/dev/null)
 	[ -n "$left" ] || break
-	echo "$left" | while read -r group; do rmdir "$group" 2>/dev/null; done
+	echo "$left" | while read -r group; do
+		# With cgroup v1, SIGKILL ends a paused container only after a thaw.
+		[ ! -e "$group/freezer.state" ] || echo THAWED >"$group/freezer.state"
+		rmdir "$group"
+	done 2>/dev/null
 	round=$((round + 1))
 	[ "$round" -eq 1 ] || sleep 0.05
 done
