@@ -3,6 +3,7 @@
 set -eu
 cd "$(dirname "$0")/../.."
 scratch=$(mktemp -d)
+worktree=target/releases/work
 trap 'rm -rf "$scratch"' EXIT
 trap 'exit 130' HUP INT TERM
 unset CARGO_TARGET_DIR MAKEFLAGS
@@ -62,18 +63,18 @@ expect_no_release "an interruption" 'kill -TERM 0' "pack a b"
 touch "$scratch/resumed"
 expect_no_release "a killed run" 'kill -KILL 0' b
 expect_no_release "a failed part" false "b c"
-[ ! "$(find target/releases/work -type f -newer "$scratch/resumed")" ] || fail "Cargo would build again"
+[ ! "$(find "$worktree" -type f -newer "$scratch/resumed")" ] || fail "Cargo would build again"
 expect_no_release "a second release at the same time" "PART_B=true sh '$PWD/scripts/release.sh' 1.0.0" b
 git commit --quiet --allow-empty --message fix
-touch target/releases/work/src/main.rs
+touch "$worktree/src/main.rs"
 expect_no_release "another commit" false "pack a b c"
-[ ! "$(find target/releases/work/src -type f -newer "$scratch/resumed")" ] || fail "a source is stray, or Cargo would build it again"
-echo damage >target/releases/work/.git
+[ ! "$(find "$worktree/src" -type f -newer "$scratch/resumed")" ] || fail "a source is stray, or Cargo would build it again"
+echo damage >"$worktree/.git"
 expect_no_release "a damaged worktree" false "pack a b c"
 echo damage >>target/releases/progress/packages/swarm.deb
 expect_no_release "a damaged package" false "pack a b c"
 expect_no_release "an edit in the worktree" 'echo >>src/lib.rs' b
-git -C target/releases/work checkout --quiet .
+git -C "$worktree" checkout --quiet .
 expect_no_release "a commit during the tests" "git -C '$PWD' commit --quiet --allow-empty --message late" "pack a b c"
 git reset --quiet HEAD^
 release "the tested commit" true "" || fail "it failed"
