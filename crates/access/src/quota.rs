@@ -12,6 +12,7 @@ use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
     FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
     access::{Amounts, QuotaResource, StackPolicy},
+    canary::CanaryPolicy,
     placement::Affinity,
     schedule::SchedulePolicy,
     sidecar::{SIDECAR_LABEL, primary_name},
@@ -217,7 +218,8 @@ fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amou
         let mut excesses: Vec<_> = old.map(|old| task_usage(Some(policy), &old.template, resource).saturating_sub(current)).collect();
         excesses.sort_unstable();
         let largest = excesses.into_iter().rev().take(usize::try_from(replicas).unwrap_or(usize::MAX));
-        (resource, largest.fold(current.saturating_mul(replicas.saturating_add(canary_count(service))), u64::saturating_add))
+        let tasks = replicas.saturating_add(held_canaries(state, service));
+        (resource, largest.fold(current.saturating_mul(tasks), u64::saturating_add))
     };
     [QuotaResource::Cpu, QuotaResource::Memory].into_iter().filter(|resource| policy.quota.contains_key(resource)).map(total).collect()
 }
@@ -275,8 +277,19 @@ fn extra_run_tasks(state: &State, service: &Service) -> u64 {
     of_run.saturating_mul(SchedulePolicy::of(spec).runs_max()).max(open.map(|(_, count)| count).sum()) - of_run
 }
 
+/// After a promotion only the remaining tasks count. The update status must not decide: each write resets it, and the planner sets it again
+/// without a check, so the next write could trade an unchecked canary for a replica.
+fn held_canaries(state: &State, service: &Service) -> u64 {
+    if service.canary.is_some() {
+        return canary_count(service);
+    }
+    let count_max = usize::try_from(CanaryPolicy::of(&service.current.spec).count).unwrap_or(usize::MAX);
+    let tasks = state.tasks_of_service(service.id).filter(|task| task.canary && !task.replaced && task.desired_state < TaskState::Remove);
+    tasks.filter(|task| task.spec == service.current.template).take(count_max).count() as u64
+}
+
 fn extra_usage(state: &State, policy: Option<&StackPolicy>, service: &Service) -> Amounts {
-    let tasks = canary_count(service).saturating_add(extra_run_tasks(state, service));
+    let tasks = held_canaries(state, service).saturating_add(extra_run_tasks(state, service));
     let total = |resource| (resource, task_usage(policy, &service.current.spec.task_template, resource).saturating_mul(tasks));
     Amounts::from([(QuotaResource::Replicas, tasks), total(QuotaResource::Cpu), total(QuotaResource::Memory)])
 }

@@ -1,6 +1,8 @@
 //! Tests the admission, the quota and the rights of canaries.
 
 use super::*;
+use swarm_state::Task;
+use swarm_types::{UpdateState, UpdateStatus};
 
 fn with_canary(spec: Value, count: &str) -> Value {
     with_container(with(spec, "/Labels/swarm.canary", json!(count)), "Image", json!("nginx:2"))
@@ -54,6 +56,30 @@ async fn a_canary_counts_in_the_quota_and_an_operator_cannot_end_it() {
     allowed(deployer.update("shop_x", "rollback=previous", |spec| spec).await);
     let restored = stored(&world, "shop_x");
     assert_eq!((restored.canary, restored.current.template, swarm_planner::replicas(&restored)), (None, stable.current.template, 3));
+}
+
+#[tokio::test]
+async fn an_update_without_canary_tasks_earns_no_replicas() {
+    let (world, deployer) = shop().await;
+    set_policy(&world, json!({"Quota": {"replicas": 2}})).await;
+    allowed(deployer.create(&with_canary(service("shop_x"), "1")).await);
+    let update = Some(UpdateStatus { state: UpdateState::Updating, ..UpdateStatus::default() });
+    world.put(Object::Service(Arc::new(Service { update, ..stored(&world, "shop_x") }))).await;
+    denied(deployer.scale("shop_x", 3).await, "--replicas 3");
+}
+
+#[tokio::test]
+async fn a_promoted_canary_task_counts_until_a_rollback_ends_it() {
+    let (world, deployer) = shop().await;
+    set_policy(&world, json!({"Quota": {"replicas": 3}})).await;
+    allowed(deployer.create(&with(with(service("shop_x"), "/Labels/swarm.canary", json!("1")), REPLICAS, json!(3))).await);
+    allowed(deployer.update("shop_x", "", |spec| with(with_canary(spec, "1"), REPLICAS, json!(2))).await);
+    let id = world.task(1, stored(&world, "shop_x").id, 3, Some(2)).await;
+    world.put(Object::Task(Arc::new(Task { canary: true, ..Task::clone(world.store.state().task(id).unwrap()) }))).await;
+    allowed(deployer.post("/swarm/services/shop_x/promote", &Value::Null).await);
+    denied(deployer.scale("shop_x", 3).await, "--replicas 4");
+    allowed(deployer.update("shop_x", "rollback=previous", |spec| spec).await);
+    allowed(deployer.scale("shop_x", 3).await);
 }
 
 #[tokio::test]
