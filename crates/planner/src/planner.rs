@@ -192,7 +192,7 @@ impl Planner {
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
         let leader_since = self.leader_since.min(now);
         if self.applied != state.applied() || self.latest.since(now) > SKEW_MAX {
-            *self = Self::new(state);
+            *self = Self::new(state).with_admission(self.admission);
         }
         self.leader_since = leader_since;
         // After a rebuild, `latest` is the latest time in the state.

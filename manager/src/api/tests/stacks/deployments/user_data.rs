@@ -34,7 +34,9 @@ async fn follow(world: &World) {
 async fn run_planner(world: &World, seconds_later: u64) {
     let state = world.store.state();
     let now = crate::now().after(Duration::from_secs(seconds_later));
-    let plan = Planner::new(&state).with_admission(USER_DATA_ADMISSION).plan(&state, now, &mut rand::random::<[u8; 16]>);
+    // The admission must survive a rebuild of the cache, which also follows a step back of the clock.
+    let mut planner = Planner::new(&State::default()).with_admission(USER_DATA_ADMISSION);
+    let plan = planner.plan(&state, now, &mut rand::random::<[u8; 16]>);
     if let Some(batch) = plan.into_batch() {
         world.store.propose(batch).await.unwrap();
     }
