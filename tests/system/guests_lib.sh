@@ -6,6 +6,8 @@
 expect_seconds=1200
 poll_seconds=2
 system=$roots/guest
+# A guest reads the cycle counter of this machine. If it measures the frequency itself on busy cores, its clock can run many times too fast.
+tsc_khz=$(awk '/^bogomips/ { printf "%d", $3 * 500; exit }' /proc/cpuinfo)
 
 create_system() {
 	[ ! -e "$system/complete" ] || return 0
@@ -58,7 +60,7 @@ power_on() {
 		laptop qemu-system-x86_64 -accel tcg -cpu Westmere -m 1024 -nodefaults -display none -device virtio-rng-pci \
 			-serial "file:$work/h$each/console.log" -pidfile "$work/h$each/pid" \
 			-kernel "$system"/boot/vmlinuz-* -initrd "$system"/boot/initrd.img-* \
-			-append 'root=/dev/vda ro console=ttyS0 mitigations=off norandmaps no_timer_check tsc=reliable quiet' \
+			-append "root=/dev/vda ro console=ttyS0 mitigations=off norandmaps no_timer_check tsc=reliable tsc_early_khz=$tsc_khz quiet" \
 			-drive "file=$work/h$each/disk,format=raw,if=virtio,cache=unsafe,throttling.iops-read=1000,throttling.bps-read=50000000" \
 			-netdev "tap,id=lan,ifname=h$each,script=no,downscript=no" \
 			-device "virtio-net-pci,netdev=lan,mac=52:54:00:00:00:0$each,romfile=" </dev/null &
