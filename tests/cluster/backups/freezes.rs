@@ -7,11 +7,11 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
 const CHECKS: &[Check<Cluster>] = &[
     ("the agent thaws after a crash of the copy", |cluster| {
-        run_script(cluster, "start_hanging_backup; signal_copy KILL; expect_healthy_task")
+        run_script(cluster, "start_hanging_backup; wait_until check_has_failed; signal_copy KILL; expect_healthy_task")
     }),
     ("the next agent thaws after a crash of both", both_processes_crash),
     ("the limit ends a freeze while a read hangs", |cluster| {
-        run_script(cluster, "set_label max-freeze=20s; start_hanging_backup; expect_healthy_task")
+        run_script(cluster, "set_label max-freeze=20s; start_hanging_backup; wait_until task_runs; read_hangs; expect_healthy_task")
     }),
     ("only a complete dump is a backup", |cluster| run_script(cluster, "check_dumps")),
 ];
@@ -26,7 +26,7 @@ fn set_up() -> Result<Cluster> {
 }
 
 fn both_processes_crash(cluster: &Cluster) -> Result<()> {
-    run_script(cluster, "start_hanging_backup")?;
+    run_script(cluster, "start_hanging_backup; wait_until check_has_failed")?;
     cluster.agent(1).kill()?;
     run_script(cluster, "signal_copy KILL")?;
     cluster.agent(1).start_again()?;

@@ -2,7 +2,7 @@
 
 wait_until() { until "$@"; do sleep 0.1; done; }
 task_runs() { swarm service exec db true 2>/dev/null; }
-task_is_frozen() { ! task_runs; }
+read_hangs() { grep -q BREAKING "/proc/$(cat lease.pid)/fdinfo/"*; }
 check_has_failed() { docker ps --filter health=unhealthy | grep -q db.1; }
 check_has_passed() { docker ps --filter health=healthy | grep -q db.1; }
 find_copy() { pgrep --full '^swarm-agent frozen-copy'; }
@@ -34,8 +34,7 @@ fcntl.flock(9, fcntl.LOCK_UN)
 signal.pause()' "$(path_of rows)/leased" >/dev/null 2>&1 &
 	echo $! >lease.pid
 	exec 9>&-
-	wait_until task_is_frozen
-	wait_until check_has_failed
+	wait_until read_hangs
 	rm "$(path_of rows)/leased"
 }
 

@@ -8,7 +8,12 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
+    thread,
+    time::Duration,
 };
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const POLLS_BEFORE_THAW: u64 = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CgroupFreezer {
@@ -35,6 +40,22 @@ impl CgroupFreezer {
         unless_removed(&path, written).map(drop)
     }
 
+    /// cgroup v1 can miss a process that is just starting, and can stay in `FREEZING` until the next thaw (Linux 7.3). The intervals
+    /// between the thaws double, because each one lets the processes start new waits for a slow disk.
+    pub(super) fn wait_until_frozen(&self, check: &dyn Fn() -> Result) -> Result {
+        let mut polls = 0_u64;
+        while self.is_frozen()? == Some(false) {
+            polls += 1;
+            if !self.is_v2 && polls >= POLLS_BEFORE_THAW && polls.is_power_of_two() {
+                self.set_frozen(false)?;
+            }
+            check()?;
+            thread::sleep(POLL_INTERVAL);
+            self.set_frozen(true)?;
+        }
+        Ok(())
+    }
+
     /// Returns `None` for a container that has ended.
     pub(super) fn is_frozen(&self) -> Result<Option<bool>> {
         let (file, frozen) = if self.is_v2 { ("cgroup.events", "frozen 1") } else { ("freezer.state", "FROZEN") };
@@ -47,5 +68,30 @@ fn unless_removed<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) => Ok(None),
         result => result.map(Some).map_err(|error| refused(format!("could not use {}: {error}", path.display()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[test]
+    fn a_stuck_freeze_starts_over() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = directory.path().join("freezer.state");
+        // A shorter word leaves the last letters in the file, so the freeze stays incomplete.
+        fs::write(&state, "FREEZING").unwrap();
+        let polls = Cell::new(0);
+        let act_as_kernel = || {
+            assert!(polls.replace(polls.get() + 1) < POLLS_BEFORE_THAW, "the container was not thawed");
+            if fs::read_to_string(&state)?.starts_with("THAWED") {
+                fs::write(&state, "THAWED")?;
+            }
+            Ok(())
+        };
+        let freezer = CgroupFreezer::new("db", directory.path().to_owned()).unwrap();
+        freezer.wait_until_frozen(&act_as_kernel).unwrap();
+        assert_eq!(fs::read_to_string(&state).unwrap(), "FROZEN");
     }
 }

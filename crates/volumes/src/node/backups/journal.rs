@@ -10,14 +10,12 @@ use std::{
     fs::{self, File},
     ops::Range,
     path::{Path, PathBuf},
-    thread,
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
 
 /// Older records are dropped. A record matters only for the next few health checks.
 const RECORDS_MAX: usize = 256;
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Serialize, Deserialize)]
 struct FreezeRecord {
@@ -91,13 +89,5 @@ impl LockedJournal {
 
 fn freeze_all(freezers: &[CgroupFreezer], check: &dyn Fn() -> Result) -> Result {
     freezers.iter().try_for_each(|freezer| freezer.set_frozen(true))?;
-    for freezer in freezers {
-        while freezer.is_frozen()? == Some(false) {
-            check()?;
-            thread::sleep(POLL_INTERVAL);
-            // cgroup v1 can miss a process that is just starting.
-            freezer.set_frozen(true)?;
-        }
-    }
-    Ok(())
+    freezers.iter().try_for_each(|freezer| freezer.wait_until_frozen(check))
 }
