@@ -78,7 +78,11 @@ pub fn disable(state: &State, now: Timestamp) -> Result<Vec<Change>, BackupError
 pub fn plan_after_restore(state: &State, target: BackupTarget, now: Timestamp) -> Vec<Change> {
     let settings = state.backups().settings().map(|old| BackupSettings { target, enabled_at: Some(now), ..(**old).clone() });
     let runs = state.backups().active_runs().map(|run| Change::delete(&Object::BackupRun(Arc::clone(run))));
-    runs.chain(settings.map(put_settings)).collect()
+    // A saved state cannot contain the success of its own backup.
+    let own_source = state.backups().sources().find(|source| source.subject == BackupSubject::State);
+    let failed = own_source.filter(|source| source.last_backup.as_ref().is_some_and(|attempt| attempt.failure.is_some()));
+    let cleared = failed.map(|old| Object::BackupSource(Arc::new(BackupSource { last_backup: None, ..(**old).clone() })));
+    runs.chain(settings.map(put_settings)).chain(cleared.map(Change::update)).collect()
 }
 
 fn put_settings(settings: BackupSettings) -> Change {

@@ -321,3 +321,19 @@ fn records_stay_only_with_a_target_that_has_their_snapshots() {
     assert_eq!([deleted("s3://a", &own), deleted("s3://copy", &own), deleted("s3://a", &[])], [Ok(0), Ok(0), Ok(3)]);
     assert_eq!(deleted("s3://b", &["other".to_owned()]), Err(BackupError::ForeignTarget("s3://b".to_owned())));
 }
+
+#[test]
+fn a_restore_ends_only_the_failure_of_the_state_backup() {
+    for (failing, name, is_kept) in [("save state", "state", false), ("save data", "data", true)] {
+        let mut leader = Leader::new(World::with_nodes(1).service_with("db", 1, mount("data")), "last=2");
+        let has_failed = |leader: &Leader| leader.source(name).last_backup.as_ref().is_some_and(|attempt| attempt.failure.is_some());
+        leader.failing = failing;
+        leader.work_after(DAY);
+        assert!(has_failed(&leader), "{name}");
+        let world = &mut leader.world;
+        world.commit(Actor::Planner, backups::plan_after_restore(&world.state, settings("s3://a", "last=2").target, world.now));
+        assert_eq!(has_failed(&leader), is_kept, "{name}");
+        leader.failing = "";
+        assert_eq!(leader.work_after(DAY), "data, state");
+    }
+}
