@@ -56,6 +56,9 @@ impl Reason {
             TaskError::MissingImage { cause, .. } => {
                 Self::new(format!("the image {} is not available: {cause}", template.map_or("", image_name)), CHECK_IMAGE)
             }
+            TaskError::UnusableImage { cause, remedy } => {
+                Self::new(format!("the image {} is not available: {cause}; {remedy}", template.map_or("", image_name)), "")
+            }
             // The nodes that another filter has rejected may be more, but more resources would let the task run.
             TaskError::NoNode(_) if !shortage.is_empty() => {
                 Self::new(format!("there is {text}: the best node lacks {shortage}"), placement_advice(Filter::Resource))

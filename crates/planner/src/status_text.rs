@@ -4,7 +4,7 @@
 
 use crate::{canary::ROLLED_BACK, predicates::is_unschedulable, volumes::binding::REASON_PREFIX};
 use swarm_state::Task;
-use swarm_types::UpdateStatus;
+use swarm_types::{TaskStatus, UpdateStatus};
 
 /// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +88,11 @@ pub enum TaskError<'a> {
         cause: &'a str,
         detail: &'a str,
     },
+    /// A rule or the architecture keeps the image from the task. `remedy` says what to change.
+    UnusableImage {
+        cause: &'a str,
+        remedy: &'a str,
+    },
     /// Has the quoted command, and why it could not start.
     Command(&'a str),
     Unknown,
@@ -116,9 +121,19 @@ impl<'a> TaskError<'a> {
         } else if let Some((code, detail)) = text.strip_prefix("task: non-zero exit (").and_then(|rest| rest.split_once(')')) {
             Self::Exit { code, detail }
         } else if let Some((cause, detail)) = text.split_once("No such image: ") {
-            Self::MissingImage { cause: cause.trim_end_matches(": "), detail }
+            Self::parse_missing_image(cause.trim_end_matches(": "), detail)
         } else {
             text.find("exec: \"").map_or(Self::Unknown, |at| Self::Command(text[at + "exec: ".len()..].trim_end_matches(": unknown")))
+        }
+    }
+
+    fn parse_missing_image(cause: &'a str, detail: &'a str) -> Self {
+        let is_from_agent = cause.starts_with(TaskStatus::WRONG_ARCHITECTURE) || cause.starts_with("--image-sharing");
+        let before_pull = detail.split_once(" (pull failed: ").map_or(detail, |(before, _)| before);
+        match (cause.split_once("; "), before_pull.split_once("; ")) {
+            (Some((cause, remedy)), _) if is_from_agent => Self::UnusableImage { cause, remedy },
+            (_, Some((_, remedy))) if !cause.is_empty() => Self::UnusableImage { cause, remedy },
+            _ => Self::MissingImage { cause, detail },
         }
     }
 }

@@ -73,6 +73,27 @@ fn each_cause_has_plain_words_and_a_fix_ends_it() {
 }
 
 #[test]
+fn an_unusable_image_keeps_the_remedy_of_its_task() {
+    for (error, end) in [
+        (
+            "denied: No such image: a; an admin can allow it: swarm stack grant blog --image a (pull failed: denied)",
+            "denied; an admin can allow it: swarm stack grant blog --image a.",
+        ),
+        ("wrong architecture: only for arm64; constrain the service: No such image: a (pull failed: denied)", "; constrain the service."),
+        ("--image-sharing is not on; load it on a manager: No such image: a (pull failed: denied)", "; load it on a manager."),
+        ("denied; log in: No such image: a (pull failed: denied; no other node offers the image)", "the login to its registry."),
+    ] {
+        let mut world = World::with_nodes(1);
+        world.error = Some(error);
+        world.deploy("web", "crash", replicas(1));
+        world.run(60);
+        let problem = world.find_problems().remove(0);
+        let text = format!("{} {}", problem.cause, problem.advice);
+        assert!(text.contains(end) && text.contains("registry") == end.contains("registry"), "{text}");
+    }
+}
+
+#[test]
 fn an_exit_with_0_is_an_error_for_a_server_and_after_a_stop() {
     let port = json!([{"PublishMode": "host", "TargetPort": 80}]);
     for (ports, client_stopped, errors) in [(json!([]), false, 0), (json!([]), true, 1), (port, false, 1)] {
