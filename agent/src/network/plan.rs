@@ -132,7 +132,8 @@ fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
         return format!("cluster networks cannot reach node {}, which has the same address {own} behind a NAT", others[0].node);
     }
     if one == own {
-        return format!("cluster networks cannot reach other agents on this host, at {own} ({count} nodes)");
+        let node = others[0].node;
+        return format!("cluster networks cannot reach node {node}, which has the same address {own}; remove that node if it is gone");
     }
     format!("cluster networks on {own} cannot reach nodes with an address like {one} ({count} nodes): all need IPv4, or all IPv6")
 }

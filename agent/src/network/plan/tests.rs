@@ -276,7 +276,7 @@ fn tasks_of_another_agent_on_this_host_are_out_of_reach() {
     assert!(plan.desired.nodes.is_empty());
     assert_eq!(only(&plan).services, BTreeMap::from([(address("10.0.1.2"), BTreeSet::from([address("10.0.1.3")]))]));
     let reason = plan.unreachable_warning.clone().expect("a reason");
-    assert_eq!(reason, format!("cluster networks cannot reach other agents on this host, at {own} (1 nodes)"));
+    assert!(reason.ends_with(&format!("node {}, which has the same address {own}; remove that node if it is gone", node(2))), "{reason}");
 }
 
 #[test]
