@@ -84,7 +84,8 @@ async fn print_recovery_instructions(cli: &Cli, own: NodeId) -> CliResult {
     let nodes: Vec<Node> = cli.api.get("/nodes").await?;
     let former = Vec::from_iter(nodes.iter().filter(|node| node.id != own).map(|node| node.id.as_str())).join(" ");
     print(&format!(
-        "The former nodes have two minutes to return with their data. The other volumes then come from the backup, and their tasks start.\n\
+        "The former nodes have at least two minutes to return with their data.\n\
+         The other volumes then come from the backup, and their tasks start.\n\
          If all former nodes are lost, join the new hosts and skip the wait:\n\n    swarm node rm --force {former}\n\n"
     ))
 }
