@@ -1,7 +1,12 @@
 //! Gives the engine and the agent of a host one small file system, which a test can fill. It is `disk` in the directory of the host.
 
 use anyhow::Result;
-use swarm_testkit::AgentProcess;
+use swarm_testkit::{AgentOptions, AgentProcess, Cluster, Testbed};
+
+/// Starts hosts for [`move_to_own_disk`]. Their agents remove images from a full disk, as they do in production.
+pub fn cluster_with_image_gc(hosts: u8) -> Result<Cluster> {
+    Cluster::with_options(Testbed::up(hosts)?, |_| AgentOptions { image_gc: true, ..AgentOptions::default() })
+}
 
 /// Leaves the agent and dockerd stopped. `size` is an argument of `mkfs.ext4`.
 pub fn move_to_own_disk(agent: &AgentProcess, size: &str) -> Result<()> {

@@ -49,16 +49,16 @@ fn trusting_workers(cluster: &Cluster, check: impl FnOnce(&Cluster) -> Result<()
     result.and(swarm_stdout(cluster, "update --image-sharing=managers").map(drop))
 }
 
-/// Each agent has the default sockets and an empty configuration file.
+/// Each agent has the default sockets. It removes no image until a check changes its configuration file.
 fn with_default_settings() -> Result<Cluster> {
     let binaries = DockerRelease::Newest.engine_dir()?;
     let testbed = Testbed::up(3)?;
     testbed.host(3).stop_dockerd()?;
     testbed.host(3).start_dockerd_from(Some(&binaries), &["--feature=containerd-snapshotter", "--storage-driver=overlayfs"])?;
-    testbed.hosts().iter().try_for_each(|host| fs::write(host.dir().join("agent.toml"), ""))?;
+    testbed.hosts().iter().try_for_each(|host| fs::write(host.dir().join("agent.toml"), "image-gc-threshold = 0"))?;
     let options = |host: &Host| {
         let extra_args = vec!["--host=unix:///run/swarm/swarm.sock".to_owned(), format!("--config={}/agent.toml", host.dir().display())];
-        AgentOptions { extra_args, ..AgentOptions::default() }
+        AgentOptions { image_gc: true, extra_args, ..AgentOptions::default() }
     };
     Cluster::with_options(testbed, options)?.form(1, 2)
 }

@@ -33,6 +33,8 @@ pub struct AgentOptions {
     pub labels: Vec<String>,
     /// The address of the engine. The default is the host's.
     pub docker_host: Option<String>,
+    /// Whether a full disk may make the agent remove images. The default is no, because the hosts share the disk of the machine.
+    pub image_gc: bool,
     pub extra_args: Vec<String>,
     pub env: Vec<(String, String)>,
     /// The directory of `swarm-agent` and of the programs that it starts. The default is [`bin_dir`].
@@ -46,6 +48,7 @@ impl Default for AgentOptions {
             hostname: None,
             labels: Vec::new(),
             docker_host: None,
+            image_gc: false,
             extra_args: Vec::new(),
             env: Vec::new(),
             bin_dir: None,
@@ -131,6 +134,9 @@ impl AgentProcess {
         }
         for label in &self.options.labels {
             command.args(["--label", label]);
+        }
+        if !self.options.image_gc {
+            command.arg("--image-gc-threshold=0");
         }
         // As in the systemd unit.
         command.env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");

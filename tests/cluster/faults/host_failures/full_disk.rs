@@ -11,7 +11,7 @@ use swarm_tests::{TIMEOUT, disks, expect_stdout};
 use super::wait_for_cleanup;
 
 pub(crate) fn set_up() -> Result<Cluster> {
-    let cluster = Cluster::up(1)?;
+    let cluster = disks::cluster_with_image_gc(1)?;
     let host = cluster.host(1);
     disks::move_to_own_disk(cluster.agent(1), "400M")?;
     host.start_dockerd_with(&["--log-opt", "max-size=3m"])?;

@@ -4,7 +4,7 @@ use super::{FAR_SITE, HOSTS, MANAGERS, alerts::ALERT_WAIT};
 use crate::{
     LONG_TIMEOUT,
     chaos::WORKERS,
-    disks::move_to_own_disk,
+    disks::{cluster_with_image_gc, move_to_own_disk},
     networks::set_encryption,
     postgres::POSTGRES,
     registry::{PASSWORD, Registry},
@@ -36,7 +36,7 @@ pub(super) struct Installation {
 impl Installation {
     pub(super) fn set_up() -> Result<Self> {
         let started_at = Instant::now();
-        let cluster = Cluster::up(MANAGERS + WORKERS)?;
+        let cluster = cluster_with_image_gc(MANAGERS + WORKERS)?;
         let testbed = cluster.testbed();
         // A bridge otherwise takes the MAC address of a port, so a reboot would cut all hosts off from the webhook.
         testbed.outside_sh("ip link set br0 address 02:77:00:00:00:fe")?;
