@@ -60,7 +60,7 @@ release: ## Set VERSION=1.2.3, date the changelog, write packages and checksums 
 reference: ## Write docs/reference/commands.md from the flags, and openapi.yaml and the paths of the CLI from the endpoints
 	@SWARM_WRITE_REFERENCE=yes ONLY=the_generated_files_are_current sh scripts/test.sh unit && "$${CARGO_TARGET_DIR:-target}/debug/swarm" reference >docs/reference/commands.md
 
-check: ## Check format, types, lints, dependencies, import cycles, names and rustdoc
+check: ## Check format, types, lints, dependencies, import cycles, stored formats and rustdoc
 	@sh scripts/check.sh
 
 advisories: ## Compare the locked dependencies with the advisories of RustSec and npm; needs the network

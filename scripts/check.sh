@@ -1,5 +1,5 @@
 #!/bin/sh
-# Checks format, types, lints, dependencies, import cycles, names and rustdoc. It changes no source.
+# Checks format, types, lints, dependencies, import cycles, stored formats and rustdoc. It changes no source.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh

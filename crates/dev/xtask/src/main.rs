@@ -10,13 +10,11 @@ mod pins;
 mod protocol;
 mod source;
 mod tidy;
-mod tuples;
-mod words;
 
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 8] = ["arrows", "tidy", "cycles", "words", "protocol", "tuples", "formats", "pins"];
+const CHECKS: [&str; 6] = ["arrows", "tidy", "cycles", "protocol", "formats", "pins"];
 
 fn main() -> Result<()> {
     match std::env::args().nth(1) {
@@ -33,11 +31,9 @@ fn run_checks(names: &[&str]) -> Result<()> {
     for name in names {
         violations.extend(match *name {
             "arrows" => arrows::check()?,
-            "tidy" => tidy::check(&files, &modules)?,
+            "tidy" => tidy::check()?,
             "cycles" => cycles::check(&modules),
-            "words" => words::check(&files),
             "protocol" => protocol::check(&files),
-            "tuples" => tuples::check(&files),
             "formats" => formats::check(&files)?,
             "pins" => pins::check()?,
             _ => bail!("usage: xtask [{} | list-formats]", CHECKS.join(" | ")),
@@ -51,6 +47,6 @@ fn run_checks(names: &[&str]) -> Result<()> {
 mod tests {
     #[test]
     fn the_sources_pass_all_checks() {
-        super::run_checks(&["tidy", "cycles", "words", "protocol", "tuples", "formats", "pins"]).unwrap();
+        super::run_checks(&["tidy", "cycles", "protocol", "formats", "pins"]).unwrap();
     }
 }

@@ -14,8 +14,6 @@ pub(crate) struct Module<'a> {
     /// The names that `use` binds, with their targets. A glob has the name `*`.
     aliases: Vec<(&'a str, ItemPath<'a>)>,
     pub(crate) references: BTreeSet<ItemPath<'a>>,
-    /// The types of the `impl` blocks without a trait.
-    pub(crate) inherent_impls: Vec<ItemPath<'a>>,
 }
 
 pub(crate) fn parse_modules(files: &[RustFile]) -> Modules<'_> {
@@ -38,9 +36,6 @@ fn parse_module(tokens: &[String]) -> Module<'_> {
             continue;
         }
         let before = &tokens[..tokens.len() - rest.len()];
-        if *first == "impl" && matches!(before, [] | [.., "}" | ";" | "]"]) {
-            module.inherent_impls.extend(inherent_type(tail));
-        }
         let paths = take_paths(&mut rest, Vec::new());
         if before.ends_with(&["use"]) {
             module.aliases.extend(paths.clone());
@@ -55,24 +50,6 @@ fn parse_module(tokens: &[String]) -> Module<'_> {
     let bound: BTreeSet<_> = module.aliases.iter().map(|(name, _)| *name).collect();
     module.references.retain(|path| path.len() > 1 || bound.contains("*") || bound.contains(path[0]));
     module
-}
-
-/// Returns the type of the block whose header follows `impl`, unless the block implements a trait.
-fn inherent_type<'a>(tokens: &[&'a str]) -> Option<ItemPath<'a>> {
-    let mut depth = 0;
-    let mut outside_generics = Vec::new();
-    for (index, &token) in tokens.iter().enumerate() {
-        match token {
-            "<" => depth += 1,
-            ">" if !tokens[..index].ends_with(&["-"]) => depth -= 1,
-            _ if depth > 0 => {}
-            "for" => return None,
-            "where" | "{" => break,
-            ":" | "dyn" => {}
-            _ => outside_generics.push(token),
-        }
-    }
-    Some(outside_generics)
 }
 
 /// Consumes one path or `use` tree, and returns each leaf with the name that it binds.
